@@ -68,7 +68,7 @@ impl Protocol {
         received.advance(frame_bytes);
         if received.len() < frame_bytes {
             // Copy the rest into a new buffer, so that an idle stream does not keep the memory of a
-            // large request.
+            // large request. The condition keeps the copy smaller than the request just removed.
             *received = BytesMut::from(&**received);
         }
         Ok(Some(request))
@@ -185,7 +185,9 @@ impl From<DeltaRequest> for Request {
             node: sent.node.map(Node::from),
             kind: ResourceType::of_url(&sent.type_url),
             nonce: sent.response_nonce,
-            rejection: sent.error_detail.map(|detail| abridged(&detail.message)),
+            rejection: sent
+                .error_detail
+                .map(|detail| without_middle(&detail.message)),
             subscribe: sent.resource_names_subscribe,
             unsubscribe: sent.resource_names_unsubscribe,
             known: sent
@@ -216,7 +218,9 @@ impl From<DiscoveryRequest> for Request {
             node: sent.node.map(Node::from),
             kind: ResourceType::of_url(&sent.type_url),
             nonce: sent.response_nonce,
-            rejection: sent.error_detail.map(|detail| abridged(&detail.message)),
+            rejection: sent
+                .error_detail
+                .map(|detail| without_middle(&detail.message)),
             subscribe: sent.resource_names,
             unsubscribe: Vec::new(),
         }
@@ -291,7 +295,7 @@ fn shortened(text: &str) -> String {
 
 /// Shortens a client's error message by cutting out its middle. Envoy starts with the name of the
 /// rejected resource, may print the whole resource, and ends with the reason.
-fn abridged(text: &str) -> String {
+fn without_middle(text: &str) -> String {
     let mut line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.len() > TEXT_CHARS_MAX {
         let start = line.floor_char_boundary(TEXT_CHARS_MAX / 4);

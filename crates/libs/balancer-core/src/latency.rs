@@ -126,7 +126,8 @@ fn bucket_of(time: Duration) -> usize {
 /// Returns the exclusive upper bound of a histogram bucket. For example, bucket 26 counts the
 /// response times from 40 µs up to 44 µs, so this returns 44 µs for it.
 fn end_of(bucket: usize) -> Duration {
-    // A bucket ends where the next one starts, so invert `bucket_of` for the next one.
+    // A bucket ends where the next one starts, so solve the formula of `bucket_of` for `us`. From 8
+    // µs on, its term `us / width_us` is between 8 and 15, which adds one to the quotient below.
     let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;
     let doublings = (next_bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
     let width_us = 1_u64 << doublings;

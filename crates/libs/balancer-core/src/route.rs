@@ -66,12 +66,13 @@ pub fn destination<'a>(
     // Backends interpret some paths differently, for example those with `%2F` or `;`. So route
     // every possible interpretation of the path, and refuse the request unless all of them give the
     // same result. That result may be `None`, if no service matches.
-    let matched_service =
+    let matched_service: Option<_> =
         path::in_all_readings(&normalized, service_for).ok_or(RouteError::Ambiguous)?;
     // Prefer to forward the path exactly as the client sent it. That is safe if normalizing changed
     // nothing but `%` escapes, and both spellings are routed to the same service.
+    let differs_only_in_escapes = || !path::has_dots(sent_path);
     let can_keep_path = normalized == sent_path
-        || (!path::has_dots(sent_path) && service_for(sent_path) == matched_service);
+        || (differs_only_in_escapes() && service_for(sent_path) == matched_service);
     let path = if can_keep_path {
         None
     } else {

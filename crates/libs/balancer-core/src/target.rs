@@ -115,7 +115,8 @@ impl Instance {
             // outside. If one was modified after its registration, it is critical on purpose.
             let is_set_from_outside = matches!(&*check.kind, "" | "ttl");
             let was_set = is_set_from_outside && check.modify_index > check.create_index;
-            check.output.is_empty() && !is_maintenance && !was_set
+            let is_critical_on_purpose = is_maintenance || was_set;
+            check.output.is_empty() && !is_critical_on_purpose
         })
     }
 
@@ -421,6 +422,7 @@ impl Target {
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
         let gets_requests = out.is_empty();
         let is_drained_out = self.instance.is_drained && !gets_requests;
+        // For an instance with a critical check, `Selection::status` fills this time in.
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)
         } else {

@@ -162,6 +162,7 @@ impl Federation {
     /// Returns the client for a datacenter other than this agent's own, opening a link if needed.
     pub async fn remote(self: &Arc<Self>, name: &str) -> Result<Arc<ClientAgent>, ClusterError> {
         let name = name.to_lowercase();
+        // A link without servers is not reused as it is, so that `usable` decides about it below.
         if let Some(link) = self.links().get_mut(&name)
             && !link.servers.borrow().servers.is_empty()
         {
@@ -291,7 +292,8 @@ impl DatacenterList {
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.has_server_answered => Err(ClusterError::NoPathToDatacenter),
-            _ => Err(ClusterError::NoLeader),
+            // The name is in conflict, or is missing from a list that may be outdated.
+            Some(_) | None => Err(ClusterError::NoLeader),
         }
     }
 }

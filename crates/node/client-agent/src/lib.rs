@@ -229,7 +229,8 @@ impl ClientAgent {
             outcome =
                 cluster::write_command(&self.link, command.clone(), write.clone(), write_of).await;
         }
-        // A server that does not know forwarded writes gets an ordinary write of this agent.
+        // A server that does not know forwarded writes gets an ordinary write of this agent. That
+        // has no `origin`, so the server cannot recognise a retry through another server.
         match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,

@@ -56,6 +56,7 @@ impl Reader {
             read.datacenter.as_deref(),
             &self.link.dialer.greeting.datacenter,
         )?;
+        // The rate limit is for the agent's clients, and not for the agent's own internal reads.
         let is_rate_limited = read.source != Source::Agent;
         self.link.check_rate(is_rate_limited)?;
         self.link
@@ -120,16 +121,14 @@ impl Reader {
         key: &Bytes,
         read: &Read,
     ) -> ReadResult {
-        // Stays `None` if the query is not blocking, the wait times out, or the agent is stopping.
-        let mut awaited_rows = None;
         if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
             let change = timeout(wait_time(wait.max, random_u64()), change);
-            awaited_rows = remote
-                .ending
-                .run_until_cancelled(change)
-                .await
-                .and_then(Result::ok);
+            let waited = remote.ending.run_until_cancelled(change).await;
+            // If the wait times out or the agent is stopping, the current answer is read below.
+            if let Some(Ok(rows)) = waited {
+                return rows?.decode().await;
+            }
         }
         // `read.is_cached` plays no part, because nothing of a remote datacenter is cached.
         let is_stale = read.consistency == Consistency::Stale;
@@ -138,10 +137,7 @@ impl Reader {
         } else {
             RequestKind::Read
         };
-        match awaited_rows {
-            Some(rows) => rows?.decode().await,
-            None => self.request(key, read, kind, NO_WAIT).await?.decode().await,
-        }
+        self.request(key, read, kind, NO_WAIT).await?.decode().await
     }
 
     /// Sends a query to a server, which answers once the answer's index is above `after`.
@@ -169,7 +165,7 @@ impl Reader {
             .link
             .request_own(&request, caller, Consistency::Stale)
             .await?;
-        let at = answer.answer().at;
+        let log_position = answer.answer().at;
         let batch = batch_of(answer)?;
         // `context.heard` says when the server's last message arrived, and how old its data was.
         // The current time would make the view look fresher than the server's own data.
@@ -177,7 +173,7 @@ impl Reader {
             state
                 .cache
                 .views
-                .confirm(context.heard, (&query, caller), &batch, at)
+                .confirm(context.heard, (&query, caller), &batch, log_position)
         });
         Ok(())
     }
@@ -269,6 +265,7 @@ impl Reading<'_> {
         // loop, so that a later step can go on waiting for a slow server.
         let mut request = pin!(reader.request(key, read, kind, NO_WAIT));
         let mut input = ReadInput::Start;
+        // The error for a read that needs a server. The initial value stands if none was asked.
         let mut server_error = NoLeader;
         let rows = loop {
             let step =

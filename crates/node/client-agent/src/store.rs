@@ -173,30 +173,34 @@ impl CacheStore {
         }
     }
 
-    /// Computes a new answer from the view `found`, which may be stale. For an up-to-date view,
-    /// prefer `shared_answer`.
-    ///
-    /// Also replaces the query's fallback answer in `cache.answers` if that came from another
-    /// version of the view, so that the fallback matches what clients have last seen.
+    /// Computes a new answer from the view `found`, which may be stale, and keeps the fallback
+    /// answer in step with it. For an up-to-date view, prefer `shared_answer`.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         // The query's filter expression has been applied. Free its compiled form, which is large
         // and would otherwise stay in memory while the query blocks or is cached.
         query.unload();
+        self.refresh_fallback(found, query, caller, &answer);
+        Some(answer)
+    }
+
+    /// Replaces the query's fallback answer for outages if that came from another version of the
+    /// view `found`, so that the fallback matches what clients have last seen.
+    fn refresh_fallback(&self, found: &Found, query: &Query, caller: &Caller, answer: &Answer) {
         let key = encode_query(query, caller);
         if self.lock().cache.is_outdated(&key, found) {
             let context = self.link.context();
             let no_size_limit = usize::MAX;
-            let rows = encode_answer(&answer, no_size_limit);
+            let rows = encode_answer(answer, no_size_limit);
             self.lock()
                 .cache
                 .replace_answer(&context, key, caller, found, rows);
         }
-        Some(answer)
     }
 
     /// Answers a query from the view `found`, which is known to be up to date. Identical queries
-    /// share one answer until the view changes.
+    /// share one answer until the view changes. No permissions are checked here: the answer depends
+    /// only on the view and the query, and `caller` only identifies the fallback answer.
     pub fn shared_answer(
         &self,
         found: &Found,
@@ -240,12 +244,12 @@ impl CacheStore {
     ) -> Result<Permissions, ClusterError> {
         // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
-            let rules = self.link.request_rules(caller, consistency).await?;
-            // The remote server sends no rules if it has ACLs disabled. Otherwise, its default
-            // policy applies, and not this agent's.
-            return Ok(rules.map_or(Permissions::All, |rules| {
-                self.resolver.compile(caller, rules)
-            }));
+            let Some(rules) = self.link.request_rules(caller, consistency).await? else {
+                // The remote datacenter has ACLs disabled.
+                return Ok(Permissions::All);
+            };
+            // The remote server's default policy applies, and not this agent's.
+            return Ok(self.resolver.compile(caller, rules));
         }
         if !self.resolver.settings.is_enabled {
             return Ok(Permissions::All);

@@ -4,6 +4,10 @@
 //! an `Input`, and carries out the `Effect`s that the core returns. A slow effect, such as a health
 //! check or a write, runs as a task whose result is a later input. The driver holds no state that
 //! must survive a restart.
+//!
+//! If ACLs deny a write, its task first records in `awaits_token` whether that is expected. The
+//! core then emits `Note::Denied`. Unless the denial was expected, that note is logged and sets
+//! `denied`, which stays set until the core has no denied item left.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -199,9 +203,11 @@ impl Driver {
             self.perform(effect);
         }
         if !self.core.has_denied_items() {
-            // Clear the flag. `take` returns its old value, so receivers are woken only by a
-            // change.
-            self.denied.send_if_modified(std::mem::take);
+            self.denied.send_if_modified(|is_denied| {
+                let has_changed = *is_denied;
+                *is_denied = false;
+                has_changed
+            });
         }
     }
 
@@ -290,7 +296,8 @@ impl Driver {
     /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
-        // The ACL token depends on which services and checks the command writes.
+        // The core remembers the write that it has just requested, so `caller_of_write` and
+        // `is_repeating_denied` both describe `command`.
         let caller = self.core.caller_of_write();
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();
@@ -299,16 +306,16 @@ impl Driver {
             let is_starting_without_token = is_starting && caller.is_anonymous();
             let write = Write {
                 caller,
-                ..Source::Agent.into()
+                ..Write::from(Source::Agent)
             };
             let outcome = cluster.propose(command, write).await;
-            let awaits_token_now = match &outcome {
+            let is_denial_expected = match &outcome {
                 Err(ClusterError::Denied(denial)) => {
                     is_starting_without_token || *denial == Denial::NotBootstrapped
                 }
                 _ => false,
             };
-            let was_awaiting_token = awaits_token.swap(awaits_token_now, Ordering::Relaxed);
+            let was_awaiting_token = awaits_token.swap(is_denial_expected, Ordering::Relaxed);
             let result = match outcome {
                 Ok(Outcome::Refused(refusal)) => {
                     warn!(%refusal, "the catalog refuses a service or check of this agent");
@@ -316,7 +323,7 @@ impl Driver {
                 }
                 Ok(_) => WriteResult::Written,
                 Err(ClusterError::NoLeader) if is_starting => WriteResult::Failed,
-                Err(ClusterError::Denied(_)) if awaits_token_now => {
+                Err(ClusterError::Denied(_)) if is_denial_expected => {
                     if !was_awaiting_token {
                         info!(
                             "the catalog gets this agent's data once it has a valid token: after \

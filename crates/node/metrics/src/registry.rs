@@ -141,8 +141,9 @@ impl Registry {
     pub fn rotate(&self) {
         let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
-        // Clear the slot that the next interval reuses before announcing that interval. Otherwise
-        // other threads could already record values in the slot, and `fold` would clear those too.
+        // Each series has one slot per recent interval. `fold` adds the slot that the next interval
+        // reuses to the all-time totals, and clears it. Do that before announcing the interval, or
+        // values that other threads record for it would be cleared too.
         for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }

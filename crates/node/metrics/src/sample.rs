@@ -101,6 +101,7 @@ pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
 }
 
 /// Returns the bucket for a number, given by its exponent and the top three bits of its mantissa.
+/// The bits of positive floats sort like their values, so this makes eight buckets per doubling.
 pub(super) fn bucket_of(value: f64) -> usize {
     let key = value.to_bits() >> DROPPED_BITS;
     let from_first = key.saturating_sub(FIRST_KEY);

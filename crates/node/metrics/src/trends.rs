@@ -92,9 +92,7 @@ impl Trends {
         } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
         let Some(complete_since_s) = since_s else {
-            // This function records how each service's number of instances has changed since the
-            // previous call. This is the first call, so there are no changes to record. Only note
-            // that the history begins now.
+            // This is the first call, so there is nothing to compare with. The history begins now.
             *since_s = Some(time_s);
             return;
         };
@@ -107,6 +105,7 @@ impl Trends {
             if changes.len() == TREND_CHANGES_MAX
                 && let Some(dropped) = changes.pop_front()
             {
+                // The history is now complete only from the dropped change onwards.
                 *complete_since_s = dropped.time_s;
             }
             let before = old.get(&service).copied().unwrap_or_default();

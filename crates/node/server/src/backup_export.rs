@@ -49,8 +49,9 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     // included. With ACLs disabled, anybody can take one, so the secrets are normally left out. A
     // cluster that uses the service mesh accepts the risk and includes them, because the mesh could
     // not work after a restore without the CA's keys.
+    let config_entry_count = view.entries().count();
     let has_mesh =
-        view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
+        view.mesh_endpoint_count() + config_entry_count > 0 || view.mesh_ca().config.is_some();
     // If the state holds ACL data although ACLs are disabled, then ACLs were enabled in the past.
     // The CA's private keys and the tokens were protected at that time, and switching ACLs off must
     // not let anybody download them. So leave them out of the backup, even if the cluster uses the

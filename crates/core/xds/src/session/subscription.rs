@@ -1,8 +1,10 @@
 //! One resource type on an xDS stream: the names that the client wants, and the versions that it
-//! has.
+//! has. `Session` sends what is `lacking`, calls `record`, and passes the client's answer to
+//! `settle`.
 //!
-//! The client accepts or rejects each response as a whole. After a rejection, `Session::response`
-//! sends the resources again one at a time, to find the faulty one.
+//! The client accepts or rejects each response as a whole. A rejection marks its resources as
+//! `Rejected` and forgets their versions, so that they are lacking again. `isolate_rejected` then
+//! gives each one a response of its own, to find the faulty one.
 //!
 //! Invariant: a rejected resource never holds up another one, which might deny access.
 
@@ -74,6 +76,18 @@ impl Held {
     pub fn send_again(&mut self) {
         self.version.clear();
     }
+
+    /// Returns true for a TLS secret that was last sent in its first spelling.
+    ///
+    /// An ACK does not prove that Envoy has read a secret's files: it skips them if it has rejected
+    /// the same bytes before, perhaps on an earlier stream. So the secret is sent again, and
+    /// `next_spelling` picks its second form. That form has the same version and no `respelled` of
+    /// its own, so this happens only once.
+    fn needs_second_spelling(&self) -> bool {
+        self.resource
+            .as_ref()
+            .is_some_and(|sent| sent.respelled.is_some())
+    }
 }
 
 /// How the client has answered the last response that contained a resource.
@@ -105,8 +119,9 @@ impl Subscription {
                 self.names.retain(|name| name == WILDCARD)
             }
             Protocol::StateOfTheWorld => self.names.clear(),
-            // A client that subscribes to a name again may have forgotten the resource. Remove the
-            // resource from `held`, so that it is sent again.
+            // A client that subscribes to a name again may have forgotten the resource. So drop
+            // each mentioned name with its resource. The subscribed names are added back below, and
+            // their resources are then sent again.
             Protocol::Delta => {
                 for name in subscribe.iter().chain(unsubscribe) {
                     self.names.remove(name);
@@ -139,15 +154,7 @@ impl Subscription {
                 continue;
             }
             held.status = Delivery::Accepted;
-            // An ACK does not prove that Envoy has read a TLS secret's files: it skips them if it
-            // has rejected the same bytes before, perhaps on an earlier stream. So send the secret
-            // again in its second form, `respelled`, whose paths are written as `dir/./file`. That
-            // form has the same version and no `respelled` of its own, so this happens only once.
-            let is_unproven = held
-                .resource
-                .as_ref()
-                .is_some_and(|sent| sent.respelled.is_some());
-            if is_unproven {
+            if held.needs_second_spelling() {
                 held.send_again();
             }
         }
@@ -274,9 +281,10 @@ impl Subscription {
         }
     }
 
-    /// Returns the client's current route table, with dummy routes added that make the client load
-    /// the clusters of the route table `new`. grpc-go fails calls if it gets routes before it has
-    /// loaded their clusters. Returns `None` if the client already has these dummy routes.
+    /// Returns a route table to send ahead of the table `new`, because grpc-go fails calls if it
+    /// gets routes before it has loaded their clusters. It is the client's current table, with
+    /// dummy routes that make the client load the clusters of `new`. Returns `None` if the client
+    /// already has these dummy routes.
     pub fn preview(&self, name: &str, new: &Resource) -> Option<Arc<Resource>> {
         let current = self.last_sent(name)?;
         preview::with_clusters(current, &new.clusters)

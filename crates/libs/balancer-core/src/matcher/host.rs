@@ -71,9 +71,9 @@ pub fn name(host: &str) -> &str {
 /// the host specifies a datacenter, as `web.service.dc2.consul` does.
 pub fn named_service(host: &str) -> Option<String> {
     let mut labels = name(host).split('.');
-    let name = labels
+    let service = labels
         .next()
-        .filter(|name| !name.is_empty() && !name.starts_with('['))?;
+        .filter(|first| !first.is_empty() && !first.starts_with('['))?;
     let is_service = labels
         .next()
         .is_none_or(|label| label.eq_ignore_ascii_case("service"));
@@ -84,11 +84,11 @@ pub fn named_service(host: &str) -> Option<String> {
             .next_back()
             .is_some_and(|last| last.eq_ignore_ascii_case("consul"));
     // The service `consul` consists of the cluster's servers, which a balancer must not expose.
-    let is_allowed = name.len() <= NAME_BYTES_MAX && !name.eq_ignore_ascii_case("consul");
+    let is_allowed = service.len() <= NAME_BYTES_MAX && !service.eq_ignore_ascii_case("consul");
     if !is_service || names_datacenter || !is_allowed {
         return None;
     }
-    Some(name.to_ascii_lowercase())
+    Some(service.to_ascii_lowercase())
 }
 
 /// The maximum length of a host name. Source: RFC 1035, section 2.3.4.

@@ -165,8 +165,8 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The catalog does not list this instance. The balancer has kept it only because
-                // its agent has left the cluster and may just be restarting.
+                // The instance is in use although the catalog does not list it. So `away_instances`
+                // has kept it, because its agent has left the cluster and may just be restarting.
                 None => AgentState::LeftGracefully,
             };
         }
@@ -196,12 +196,14 @@ impl Selection {
         // A running grace period is not extended. When it ends, no instance stays in use, so a new
         // one can begin only after an instance has been healthy again.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
-        if !usable.is_empty() || now >= away_until {
-            return self.update_all(usable, critical, now);
-        }
-
-        let away = self.away_instances(rows, departed_nodes);
+        let may_use_away = usable.is_empty() && now < away_until;
+        let away = if may_use_away {
+            self.away_instances(rows, departed_nodes)
+        } else {
+            Vec::new()
+        };
         if away.is_empty() {
+            // This is the normal case, which also ends any grace period.
             return self.update_all(usable, critical, now);
         }
 
@@ -248,7 +250,8 @@ impl Selection {
             .collect()
     }
 
-    /// Returns a selection with these instances. Known instances keep their statistics.
+    /// Returns a selection with these instances, which are all taken to be usable. Unlike `follow`,
+    /// this looks at no health checks. Known instances keep their statistics.
     #[must_use]
     pub fn update(&self, instances: Vec<Instance>, now: Duration) -> Selection {
         self.update_all(instances, Vec::new(), now)
@@ -296,6 +299,7 @@ impl Selection {
             };
             let target = previous.target.renewed(instance, now);
             if previous.was_excluded {
+                // The instance is back in use, so its slow start begins again.
                 target.restart(now);
             }
             group.add(target);
@@ -368,6 +372,7 @@ impl Selection {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
         for target in used.chain(self.excluded.iter_mut().map(|(target, _)| target)) {
             if let Some(other) = known.get(&target.instance.id) {
+                // From now on, both targets count into the same statistics.
                 target.join(other);
             }
             known.insert(target.instance.id.clone(), target.clone());

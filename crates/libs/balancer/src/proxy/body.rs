@@ -288,13 +288,11 @@ fn ensure_grpc_status(
     frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,
 ) -> Option<Result<Frame<Bytes>, BoxError>> {
+    if matches!(&frame, Some(Ok(frame)) if frame.is_trailers()) {
+        *needs_status = false;
+    }
     let ends_without_trailers = match &frame {
-        Some(Ok(frame)) => {
-            if frame.is_trailers() {
-                *needs_status = false;
-            }
-            false
-        }
+        Some(Ok(_)) => false,
         // A stream reset from the instance needs no gRPC status. The reset is passed on, and
         // already tells the client why the call has failed.
         Some(Err(error)) => !is_reset_by_instance(error),

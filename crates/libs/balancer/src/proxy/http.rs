@@ -177,7 +177,7 @@ impl Worker {
             }
             pending().await
         };
-        let mut waiting = WaitingClient {
+        let waiting = WaitingClient {
             exchange: &exchange,
             body: &body,
             is_answered: false,
@@ -193,8 +193,7 @@ impl Worker {
             never = send_continue => never,
             never = waiting.note_half_close(&interim) => never,
         };
-        waiting.is_answered = true;
-        drop(waiting);
+        waiting.end_as_answered();
 
         let exchange = exchange.into_inner();
         // An instance may go on reading the body after it has responded. So its response ends the
@@ -284,6 +283,7 @@ impl Worker {
         let request_deadline =
             Deadline::new(pools.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
+        // `logins` are the connections that this client has authenticated with NTLM or Negotiate.
         let delivery = Delivery {
             settings: &pools.rules.settings,
             upstreams: &pools.upstreams,
@@ -297,6 +297,7 @@ impl Worker {
             let response = self.switch_protocols(response, route, client.clone(), lease)?;
             return Ok(ResponseSource::Instance(response));
         }
+        // The deadline also covers the response's body. A tunnel, above, runs without one.
         *deadline = request_deadline;
         stream_to_client(response, lease).map(ResponseSource::Instance)
     }
@@ -326,6 +327,7 @@ impl Worker {
                 Failure::Broken,
             ));
         };
+        // This guard counts the request as in progress at its instance.
         let open_request = lease.open;
         let tunnel = async move {
             let revoked = client.revoked();
@@ -389,6 +391,11 @@ struct WaitingClient<'a> {
 }
 
 impl WaitingClient<'_> {
+    /// Drops this guard without reporting a departure, because the client has its response.
+    fn end_as_answered(mut self) {
+        self.is_answered = true;
+    }
+
     /// Tells the request's observer when the client closes its sending side. This future never
     /// completes, so that it can run in a `select!` without ending the request.
     ///

@@ -80,7 +80,7 @@ pub(super) struct Service {
 ///
 /// There are three ways to supply them. `set` takes a list of `Instance` values. `set_rows` takes a
 /// decoded response of Consul's `health/service` endpoint, and `take_over` takes the same response
-/// as JSON.
+/// as JSON. A result of `false` or `None` tells the caller to stop watching the service.
 #[derive(Clone, Debug)]
 pub struct Instances {
     name: String,
@@ -149,20 +149,31 @@ impl Services {
             // Reserve room in the channel first, so that no service is evicted for nothing if the
             // channel is full.
             let slot = self.new_services.try_reserve().ok()?;
-            let services_max = self.new_services.max_capacity();
-            let is_full = by_name.len() >= services_max;
-            if is_full && !by_name.contains_key(name) {
-                if !self.by_host {
-                    return None;
-                }
-                let evicted = eviction_candidate(&by_name)?;
-                by_name.remove(&evicted);
+            if !self.make_room_for(name, &mut by_name) {
+                return None;
             }
             let service = self.create(name);
             slot.send(Instances::of(&service, self.by_host));
             by_name.insert(service.name.clone(), service);
         }
         by_name.get(name).cloned()
+    }
+
+    /// Evicts a service if `by_name` has no room for `name`. Returns false if there is still no
+    /// room, because services that come from the configuration are not evicted.
+    fn make_room_for(&self, name: &str, by_name: &mut BTreeMap<String, Arc<Service>>) -> bool {
+        let services_max = self.new_services.max_capacity();
+        if by_name.len() < services_max || by_name.contains_key(name) {
+            return true;
+        }
+        if !self.by_host {
+            return false;
+        }
+        let Some(evicted) = eviction_candidate(by_name) else {
+            return false;
+        };
+        by_name.remove(&evicted);
+        true
     }
 
     /// Creates a service without instances. The service is not added to this set.
@@ -326,6 +337,7 @@ impl Instances {
     /// Waits until the balancer no longer needs this service.
     pub async fn unused(&self) {
         let mut changes = self.changes.clone();
+        // Skip all updates, until the balancer drops the service and so closes the channel.
         while changes.changed().await.is_ok() {}
     }
 

@@ -16,11 +16,14 @@ use tokio::time::timeout;
 
 use super::socket::Probe;
 
+const BUFFER_BYTES: usize = 8 << 10;
+
 /// One end of a tunnel: the client or the instance.
 struct Side {
     probe: Probe,
-    /// True if a write to this side has failed with a connection error. The kernel reports such an
-    /// error only once, so a later read looks like a normal end of the stream.
+    /// Set by the direction that writes to this side, to tell the direction that reads from it that
+    /// the connection is broken. The kernel reports such an error only once, so after a failed
+    /// write, a read looks like a normal end of the stream.
     has_failed: AtomicBool,
 }
 
@@ -50,10 +53,9 @@ pub async fn carry(
     let instance = &Side::new(instance_probe);
     let mut upload = pin!(one_way((from_client, client), (to_instance, instance)));
     let mut download = pin!(one_way((from_instance, instance), (to_client, client)));
-    // Either side may end the connection at any time.
     tokio::select! {
-        end = &mut upload => finish(end, download, &client.probe).await,
-        end = &mut download => finish(end, upload, &instance.probe).await,
+        upload_end = &mut upload => finish(upload_end, download, &client.probe).await,
+        download_end = &mut download => finish(download_end, upload, &instance.probe).await,
     }
 }
 
@@ -98,27 +100,24 @@ async fn one_way(
     End::SenderFailed
 }
 
-/// Runs the remaining direction of a tunnel after the first one has ended. `first_sender` is the
-/// side that the first direction read from, and that the remaining one writes to.
-async fn finish(first_end: End, remaining: Pin<&mut impl Future>, first_sender: &Probe) {
+/// Runs the `remaining` direction of a tunnel after the first one has ended. `receiver` watches the
+/// side that the remaining direction writes to.
+async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Probe) {
     match first_end {
+        // The failed side is the one that `remaining` writes to, so nothing more can be delivered.
         End::SenderFailed => {}
-        // The peer `first_sender` has closed its sending side, but may still be reading. Keep
-        // copying data to it until the opposite peer has finished too, or until `first_sender`
-        // disconnects completely.
+        // `receiver` has stopped sending, but may still be reading. Keep copying data to it until
+        // the data ends, or until it disconnects completely.
         End::Closed => tokio::select! {
             _ = remaining => {}
-            () = first_sender.closed() => {}
+            () = receiver.closed() => {}
         },
-        // One direction of the tunnel has ended, because data from the peer `first_sender` could
-        // not be written to the opposite peer. The `remaining` direction may still have data for
-        // `first_sender`, so give it some time to finish.
-        //
-        // It might never finish, because `first_sender` may be blocked in a write that the proxy
-        // has stopped reading, and so not read either. After the timeout, reset its connection.
+        // The side that `remaining` reads from has failed, but its last data may still have to be
+        // delivered. That needs a timeout: `receiver` may be blocked in a write that the proxy has
+        // stopped reading, and so not read either.
         End::ReceiverFailed => {
-            if timeout(first_sender.dead_after, remaining).await.is_err() {
-                first_sender.reset_on_close();
+            if timeout(receiver.dead_after, remaining).await.is_err() {
+                receiver.reset_on_close();
             }
         }
     }
@@ -132,23 +131,20 @@ impl Side {
         }
     }
 
-    /// Call this when a write to this peer has failed. If the error shows that the connection is
-    /// broken, this sets `has_failed`. The kernel reports a broken connection only once, so a later
-    /// read would otherwise look like a normal end of the stream.
+    /// Sets `has_failed` if the error of a write to this side reveals a broken connection.
     fn note_write_error(&self, error: &io::Error) {
         // `BrokenPipe` and `NotConnected` do not reveal a new failure. They mean that the peer had
         // already closed its connection, or that an earlier read has already returned the real
         // error.
-        if !matches!(
+        let is_known_end = matches!(
             error.kind(),
             ErrorKind::BrokenPipe | ErrorKind::NotConnected
-        ) {
+        );
+        if !is_known_end {
             self.has_failed.store(true, Relaxed);
         }
     }
 }
-
-const BUFFER_BYTES: usize = 8 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -53,6 +53,14 @@ pub struct RequestBody {
     attempt: u32,
 }
 
+/// How a request body stands with its size limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Allowance {
+    /// The client may send this many more bytes.
+    BytesLeft(u64),
+    Exceeded,
+}
+
 /// Where a body comes from.
 pub enum Source {
     Http1(Incoming),
@@ -68,6 +76,10 @@ pub struct Deadline {
 }
 
 /// The state of one request body, which all attempts to deliver the request share.
+///
+/// A body ends in three steps. `completed_at` is set when its last byte has arrived. `source`
+/// becomes `None` when no trailers can follow either. `RequestBody::is_end_stream` is true when an
+/// attempt has also forwarded all of it.
 struct Upload {
     /// The part of the body that has not been read from the client. `None` after the body's end.
     source: RefCell<Option<Source>>,
@@ -92,8 +104,7 @@ struct Upload {
     latest_attempt: Cell<u32>,
     /// How long the rest of the body is read and discarded, once nobody needs it.
     discard_timeout: Duration,
-    /// How many more bytes the client may send. `None` once the client has exceeded its limit.
-    allowed_bytes: Cell<Option<u64>>,
+    allowance: Cell<Allowance>,
     /// The observer of the request, which is told the size of each frame.
     exchange: OnceCell<Weak<dyn Exchange>>,
     trailer_filter: OnceCell<TrailerFilter>,
@@ -122,7 +133,7 @@ impl RequestBody {
             waits_for_client: Cell::new(false),
             latest_attempt: Cell::new(0),
             discard_timeout: limits.discard_timeout,
-            allowed_bytes: Cell::new(Some(NO_BYTE_LIMIT)),
+            allowance: Cell::new(Allowance::BytesLeft(NO_BYTE_LIMIT)),
             exchange: OnceCell::new(),
             trailer_filter: OnceCell::new(),
         };
@@ -135,7 +146,7 @@ impl RequestBody {
     /// Limits the length of the body. The frame that exceeds the limit fails and is not forwarded.
     pub fn limit(&self, bytes_max: u64) {
         if let Some(upload) = &self.upload {
-            upload.allowed_bytes.set(Some(bytes_max));
+            upload.allowance.set(Allowance::BytesLeft(bytes_max));
         }
     }
 
@@ -156,7 +167,7 @@ impl RequestBody {
     pub fn is_too_long(&self) -> bool {
         self.upload
             .as_ref()
-            .is_some_and(|upload| upload.allowed_bytes.get().is_none())
+            .is_some_and(|upload| upload.allowance.get() == Allowance::Exceeded)
     }
 
     /// Makes this body tell `exchange`, the request's observer, the size of each frame that arrives
@@ -207,7 +218,9 @@ impl RequestBody {
         self.attempt = upload.latest_attempt.get();
     }
 
-    /// Stops buffering the body, because the request will not be retried.
+    /// Stops buffering the body, because the request will not be retried. The buffer may still hold
+    /// unsent data, so this only sets its limit to zero. `keep_for_retry` then frees it when the
+    /// next data arrives.
     pub fn stop_buffering(&self) {
         if let Some(upload) = &self.upload {
             upload.buffer_bytes_max.set(0);
@@ -305,7 +318,9 @@ impl Upload {
     /// Reads the next data from the client, or returns `None` at the end of the body. Trailers are
     /// stored in `self.trailers`.
     fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
-        let allowed_bytes = self.allowed_bytes.get().ok_or(TOO_LONG)?;
+        let Allowance::BytesLeft(allowed_bytes) = self.allowance.get() else {
+            return Poll::Ready(Err(TOO_LONG.into()));
+        };
         let mut open_source = self.source.borrow_mut();
         let Some(source) = open_source.as_mut() else {
             return Poll::Ready(Ok(None));
@@ -313,26 +328,18 @@ impl Upload {
         let polled = source.poll_frame(context);
         self.waits_for_client.set(polled.is_pending());
         let frame = ready!(polled).transpose()?;
-        let data = match frame.map(Frame::into_data) {
-            Some(Ok(data)) => Some(data),
-            // A frame without data holds the trailers, which end the body.
-            Some(Err(last_frame)) => {
-                self.store_trailers(last_frame.into_trailers().unwrap_or_default());
-                None
-            }
-            None => None,
-        };
+        let data = frame.and_then(|frame| self.take_data(frame));
         let has_ended = data.is_none();
 
         let bytes = data.as_ref().map_or(0, Bytes::len);
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
             exchange.note_received(bytes);
         }
-        let still_allowed = allowed_bytes.checked_sub(bytes as u64);
-        self.allowed_bytes.set(still_allowed);
-        if still_allowed.is_none() {
+        let Some(bytes_left) = allowed_bytes.checked_sub(bytes as u64) else {
+            self.allowance.set(Allowance::Exceeded);
             return Poll::Ready(Err(TOO_LONG.into()));
-        }
+        };
+        self.allowance.set(Allowance::BytesLeft(bytes_left));
 
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
@@ -346,6 +353,18 @@ impl Upload {
             *open_source = None;
         }
         Poll::Ready(Ok(data))
+    }
+
+    /// Returns the data of a frame. A frame without data holds the trailers, which end the body and
+    /// are stored.
+    fn take_data(&self, frame: Frame<Bytes>) -> Option<Bytes> {
+        match frame.into_data() {
+            Ok(data) => Some(data),
+            Err(last_frame) => {
+                self.store_trailers(last_frame.into_trailers().unwrap_or_default());
+                None
+            }
+        }
     }
 
     /// Appends `data` to the retry buffer. Once it is clear that the whole body will not fit, frees
@@ -456,7 +475,7 @@ impl Body for RequestBody {
             )));
         }
 
-        // A retry first replays the data that earlier attempts have buffered.
+        // First send what `gather` or earlier attempts have buffered.
         let mut buffer = upload.buffer.borrow_mut();
         let unsent = buffer.get(this.buffer_offset..).unwrap_or_default();
         if !unsent.is_empty() {
@@ -472,6 +491,7 @@ impl Body for RequestBody {
             return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
         };
 
+        // This attempt has sent all that was buffered, so freeing the buffer here loses nothing.
         upload.keep_for_retry(&mut buffer, &data);
         this.buffer_offset = buffer.len();
         Poll::Ready(Some(Ok(Frame::data(data))))

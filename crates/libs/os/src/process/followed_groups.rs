@@ -58,8 +58,8 @@ impl FollowedGroups {
         // A process group still exists if it contains only zombies. In a container, nobody may ever
         // reap those, so waiting for the group to disappear could take forever. On Linux, `table`
         // lists the processes without the zombies, so look for a live process there instead.
-        // `table` is empty only if it could not be read.
-        if cfg!(linux_forms) && !table.is_empty() {
+        let could_read_table = !table.is_empty();
+        if cfg!(linux_forms) && could_read_table {
             return table.values().any(|entry| groups.contains(entry.group));
         }
         !groups.is_empty()
@@ -72,8 +72,9 @@ impl FollowedGroups {
         drop(self.refresh());
     }
 
-    /// Reads the process table, and records any new process groups of the child program. Returns
-    /// the lock guard for the recorded groups, and the table.
+    /// Reads the process table, records any new process groups of the child program, and makes sure
+    /// that ended ones will be forgotten. Returns the lock guard for the recorded groups, and the
+    /// table without the daemons that this process may not signal.
     fn refresh(&self) -> (MutexGuard<'_, Groups>, Table) {
         let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();

@@ -201,8 +201,9 @@ impl Groups {
             let Some(parent) = table.get(&entry.parent) else {
                 continue;
             };
-            let has_parent = parent.group != entry.group && self.contains(parent.group);
-            if has_parent && entry.group != self.first_group {
+            let has_parent_in_other_group =
+                parent.group != entry.group && self.contains(parent.group);
+            if has_parent_in_other_group && entry.group != self.first_group {
                 groups.insert(entry.group);
             }
         }

@@ -52,7 +52,8 @@ pub struct Traffic {
     pub rate: Option<RateLimit>,
     /// What a server last reported of the cluster.
     pub status: Status,
-    /// The Raft id of the leader at the time when a server last answered a status request.
+    /// The Raft id of the leader at the time when a server last answered a status request. It lags
+    /// behind `contact.leader`, which follows the head of each accepted message.
     pub status_leader: u64,
 }
 
@@ -100,6 +101,7 @@ impl Traffic {
                 known_leader,
                 last_contact_ms: head.last_contact_ms,
             };
+            // Rows are decoded later, by their reader, so incomplete ones cause no error here.
             ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
         } else {
             let reply = agent_message::decode(&bytes);
@@ -133,15 +135,14 @@ impl Traffic {
     fn deliver(&mut self, id: ConnectionId, number: u64, received: ReceivedAnswer) -> PendingWork {
         let stream = self.requests.stream(id, number);
         let is_stream = stream.is_some();
+        // A stream whose channel is full or closed is ended below, even if `received` is not an
+        // error. Its consumer opens a new stream from the last change that it received.
         if let Some(Recipient::Stream(sender)) = stream
             && sender.try_send(received.clone()).is_ok()
         {
             return PendingWork::Handled;
         }
 
-        // If `received` belongs to a stream, the stream's channel must be full or closed, or we
-        // would have returned above. The stream is then ended, even if `received` is not an error.
-        // Its consumer opens a new stream from the last change that it received.
         let is_failed_request = received.is_failure() && !is_stream;
         let finished = if is_failed_request {
             // If the request was also sent to another server, which may still succeed, `refused`
@@ -161,6 +162,7 @@ impl Traffic {
         let Some(finished) = finished else {
             return PendingWork::Handled;
         };
+        // `is_uncertain` means that another server also got the request, and may have applied it.
         let result = received.into_result(finished.is_uncertain);
         PendingWork::Answer(finished.callers, result)
     }

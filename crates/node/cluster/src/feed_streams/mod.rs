@@ -108,6 +108,20 @@ impl Latest {
     }
 }
 
+/// Returns true if a subscriber at `reader` can move to `quiet_until` without missing a change,
+/// given that the subscribed data has not changed between `quiet_from` and there.
+fn can_skip_quiet_stretch(reader: Position, quiet_from: Position, quiet_until: Position) -> bool {
+    let has_last_change = has_received_all_up_to(reader, quiet_from);
+    // Even a part of a later write puts the subscriber ahead, so this compares `index`.
+    let would_move_back = reader.index > quiet_until.index;
+    // `place` is set for a position in the middle of one write's changes.
+    let ends_after_whole_write = quiet_until.place.is_none();
+    // Positions have the same scope if they were read from the same cluster, with the same ACL
+    // permissions.
+    let has_same_scope = reader.scope == quiet_until.scope;
+    has_last_change && !would_move_back && ends_after_whole_write && has_same_scope
+}
+
 /// Returns true if a subscriber at `reader` has all changes of the writes up to `point`.
 ///
 /// One write can make several changes, and a subscriber may have only some of them. Its
@@ -179,6 +193,8 @@ pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> 
     batch.map_err(|_| ClusterError::AnswerTooLong)
 }
 
+/// Returns true if the subscriber has asked for the changes after an index that the server which
+/// sent `batch` has not reached.
 fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
     batch.is_reader_ahead(batch.shared().answer().index)
 }
@@ -263,6 +279,8 @@ impl FeedReader {
     /// If later writes are known not to have affected the subscribed data, this first moves the
     /// subscriber's position past them, so that the result is as recent as possible.
     pub fn position(&mut self) -> Position {
+        // A query for missed changes continues from the current position, which must not move.
+        let is_catching_up = self.catching_up.is_some();
         let Latest {
             quiet_from,
             quiet_until,
@@ -270,22 +288,10 @@ impl FeedReader {
             ..
         } = *self.latest.borrow();
         let may_have_lost_writes = rewind_count != self.rewind_count;
-        if may_have_lost_writes {
-            return self.position;
-        }
-        // The subscribed data has not changed between `quiet_from` and `quiet_until`. So a
-        // subscriber that has received everything up to `quiet_from` can skip to `quiet_until`,
-        // unless it is already further ahead.
-        let is_in_quiet_stretch = has_received_all_up_to(self.position, quiet_from)
-            && self.position.index <= quiet_until.index;
-        // `place` is set for a position in the middle of one write's changes.
-        let ends_after_whole_write = quiet_until.place.is_none();
-        // A query for missed changes continues from the current position, which must not move.
-        let is_catching_up = self.catching_up.is_some();
-        // Positions have the same scope if they were read from the same cluster, with the same ACL
-        // permissions.
-        let has_same_scope = self.position.scope == quiet_until.scope;
-        if is_in_quiet_stretch && ends_after_whole_write && !is_catching_up && has_same_scope {
+        if !is_catching_up
+            && !may_have_lost_writes
+            && can_skip_quiet_stretch(self.position, quiet_from, quiet_until)
+        {
             self.position = quiet_until;
         }
         self.position
@@ -355,6 +361,7 @@ impl FeedReader {
             // `registration` already exists. A batch that arrived just before then must be read
             // from `latest` instead, so sleep only if there is no such batch.
             if matches!(self.latest.has_changed(), Ok(false)) {
+                // The group's task wakes this one if it cannot write a batch directly, or fails.
                 registration.woken().await;
                 return Ok(None);
             }

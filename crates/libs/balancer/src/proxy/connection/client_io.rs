@@ -114,7 +114,8 @@ impl ClientIo {
         self.link.has_half_closed()
     }
 
-    /// Sends the queued interim responses, unless hyper is in the middle of writing a response.
+    /// Sends the queued interim responses. They stay queued while hyper has written only part of a
+    /// response, because they would otherwise land in the middle of it.
     fn send_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.is_write_blocked() {
             return Poll::Ready(Ok(()));
@@ -152,26 +153,33 @@ impl ClientIo {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // The waiting request reads this flag, to tell its observer that the client may be gone.
         self.link.has_ended.store(true, Relaxed);
         while self.should_hide_half_close() {
-            let wait = self.half_close_wait();
-            let timer = self
-                .half_close_timer
-                .get_or_insert_with(|| Box::pin(sleep(wait)));
-            ready!(timer.as_mut().poll(context));
-            // The timer limits how long the instance may stay silent. If a write to the client is
-            // blocked, the delay is the client's fault, so just restart the timer.
-            if !self.is_write_blocked() {
-                if self.is_half_close_passed_on() {
-                    // The instance has stayed silent both before and after it was told that the
-                    // client closed its sending side. Give up on its response.
-                    break;
-                }
+            ready!(self.poll_silence(context));
+            if self.is_write_blocked() {
+                // The silence is the client's fault and not the instance's, so repeat this wait.
+                self.half_close_timer = None;
+            } else if self.is_half_close_passed_on() {
+                // The second wait is over, so give up on the instance's response.
+                break;
+            } else {
+                // The first wait is over. Tell the instance, and begin the second wait.
                 self.pass_half_close_on();
+                self.half_close_timer = None;
             }
-            self.half_close_timer = None;
         }
         Poll::Ready(())
+    }
+
+    /// Waits until nothing has been written to the client for `half_close_wait`. Starts
+    /// `half_close_timer` if there is none.
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let wait = self.half_close_wait();
+        let timer = self
+            .half_close_timer
+            .get_or_insert_with(|| Box::pin(sleep(wait)));
+        timer.as_mut().poll(context)
     }
 
     /// Returns true if a client's half-close must be hidden from hyper. That is pointless if no
@@ -190,6 +198,27 @@ impl ClientIo {
         } else {
             first_wait
         }
+    }
+
+    /// Polls the shutdown of the socket's sending side, and sets `has_shut_down` once it is done.
+    fn advance_shutdown(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if !self.has_shut_down {
+            // The shutdown does not finish until the kernel has sent all data to the client. Count
+            // that as a blocked write, so that the proxy does not take the connection for idle.
+            self.set_write_blocked(true);
+            self.has_shut_down = Pin::new(&mut self.stream)
+                .poll_shutdown(context)?
+                .is_ready();
+        }
+        if self.has_shut_down {
+            self.set_write_blocked(false);
+            // A TCP reset tells the client that its response is truncated. If no response is in
+            // progress any more, the client has got all of it and needs no reset.
+            if !self.link.is_busy() {
+                self.link.needs_reset.store(false, Relaxed);
+            }
+        }
+        Ok(())
     }
 
     /// Reads and discards the rest of a request. Closing a connection with unread data would send a
@@ -312,22 +341,7 @@ impl AsyncWrite for ClientIo {
     /// in every poll, and the result is `Ready` only when both are done.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if !this.has_shut_down {
-            // The shutdown does not finish until the kernel has sent all data to the client. Count
-            // that as a blocked write, so that the proxy does not take the connection for idle.
-            this.set_write_blocked(true);
-            this.has_shut_down = Pin::new(&mut this.stream)
-                .poll_shutdown(context)?
-                .is_ready();
-        }
-        if this.has_shut_down {
-            this.set_write_blocked(false);
-            // A TCP reset tells the client that its response is truncated. If no response is in
-            // progress any more, the client has got all of it and needs no reset.
-            if !this.link.is_busy() {
-                this.link.needs_reset.store(false, Relaxed);
-            }
-        }
+        this.advance_shutdown(context)?;
         // Drain the request without waiting for the socket's shutdown. The shutdown may be waiting
         // for the client to read, and many clients read only after they have sent their whole
         // request.

@@ -1,9 +1,11 @@
-//! Serves an HTTP/2 client. Each stream runs in its own task.
+//! Serves an HTTP/2 client. The future `Streams` accepts the client's streams, and `serve_stream`
+//! answers the request on each in a task of its own. An `Exchange` observes one request: it is told
+//! of failures, and can withdraw the client's access.
 //!
-//! `serve` performs the handshake and decides when the connection may close. The future `Streams`
-//! accepts the client's streams, and `serve_stream` answers the request on one of them.
-//! An `Exchange` observes one request: it is told of failures, and can withdraw the client's
-//! access.
+//! `serve` leaves the closing to `until_end`. That begins a graceful shutdown when the client is
+//! idle, the connection's lifetime is over, or the proxy stops. In the first two cases, it closes
+//! the connection once no request is open and `may_still_be_reading` is false. The client's `probe`
+//! tells what has reached the client, by looking at the state of the socket.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -57,11 +59,11 @@ struct Streams<'a> {
 pub async fn serve(
     worker: &Rc<Worker>,
     client: &Rc<Client>,
-    stream: ClientStream,
+    socket: ClientStream,
     prefix: &[u8],
 ) -> Result<(), BoxError> {
     let mut builder = Builder::new();
-    let frames = PacedFrames::of_client(stream, prefix);
+    let frames = PacedFrames::of_client(socket, prefix);
     let peer = frames.peer();
     // h2 closes a connection once it has reset too many streams because of errors, counted over the
     // connection's whole life. Disable that limit between mesh proxies, where one connection
@@ -89,13 +91,8 @@ pub async fn serve(
     let has_had_request = &Cell::new(false);
     let last_undelivered_at = Cell::new(Duration::ZERO);
     let is_delivering = |since_shutdown| {
-        let Some(pause) = reading_pause(client, since_shutdown, &last_undelivered_at) else {
-            return false;
-        };
-        // During a shutdown, keep the connection open while the client may still be reading a
-        // response. There is no need to wait if the client has never sent a request, or if it has
-        // stopped reading for too long.
-        has_had_request.get() && !client.pause_limit.is_over(pause)
+        // A client that has never sent a request has no response to read.
+        may_still_be_reading(client, since_shutdown, &last_undelivered_at) && has_had_request.get()
     };
     let streams = Streams {
         connection,
@@ -116,29 +113,31 @@ pub async fn serve(
     .await?)
 }
 
-/// Estimates how long the client of a closing connection has gone without reading. Returns `None`
-/// if the proxy should not wait for the client at all.
+/// Returns true if the client of a closing connection may still be reading a response, and has not
+/// paused for longer than its `pause_limit` allows.
 ///
 /// Both times count from the start of the connection's shutdown. `last_undelivered_at`
 /// remembers between calls when data was last seen that had not reached the client yet.
-fn reading_pause(
+fn may_still_be_reading(
     client: &Client,
     since_shutdown: Duration,
     last_undelivered_at: &Cell<Duration>,
-) -> Option<Duration> {
+) -> bool {
     if let Some(pause) = client.probe.pause() {
         // Some data has not reached the client yet.
         last_undelivered_at.set(since_shutdown);
-        return Some(pause);
+        return !client.pause_limit.is_over(pause);
     }
     // All data has reached the client's kernel, but the client program may not have read it yet. Do
     // not wait for that at `max_connections`, because new clients need the room.
-    if client.pause_limit.limiter.is_full() {
-        return None;
+    let is_at_max_connections = client.pause_limit.limiter.is_full();
+    if is_at_max_connections {
+        return false;
     }
     // The proxy cannot see when the client program reads from its socket. So count the client as
     // not reading since the proxy last saw data that had yet to reach the client's kernel.
-    Some(since_shutdown - last_undelivered_at.get())
+    let assumed_pause = since_shutdown - last_undelivered_at.get();
+    !client.pause_limit.is_over(assumed_pause)
 }
 
 /// Sends pings, so that intermediate proxies keep a quiet connection open. A late acknowledgement
@@ -157,11 +156,11 @@ impl Future for Streams<'_> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         while let Some(accepted) = ready!(self.connection.poll_accept(context)) {
-            let (request, mut stream) = accepted?;
+            let (request, mut responder) = accepted?;
             let Some(permit) = self.worker.shared.limiter.try_acquire() else {
                 // The proxy has reached `max_connections`, which also counts HTTP/2 requests. The
                 // stream is reset, because even an error response would take memory.
-                stream.send_reset(Reason::REFUSED_STREAM);
+                responder.send_reset(Reason::REFUSED_STREAM);
                 continue;
             };
             let worker = self.worker.clone();
@@ -170,7 +169,7 @@ impl Future for Streams<'_> {
             self.has_had_request.set(true);
             spawn_local(async move {
                 let client = &open_request.0;
-                serve_stream(&worker, client, &peer, request, stream).await;
+                serve_stream(&worker, client, &peer, request, responder).await;
                 drop((open_request, permit));
             });
         }
@@ -238,7 +237,7 @@ async fn serve_stream(
         deadline.reached().await;
     };
     let is_from_instance = matches!(body, ResponseBody::Instance { .. });
-    let on_pause = || stalled(&client.pause_limit, peer);
+    let until_stalled = || stalled(&client.pause_limit, peer);
     let mut watched = WatchedBody {
         body: &mut body,
         exchange: exchange.as_deref(),
@@ -250,7 +249,7 @@ async fn serve_stream(
         None => Poll::Pending,
     });
     tokio::select! {
-        () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
+        () = send_body(&mut stream, peer, &mut watched, until_stalled) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
         // A loss of permission aborts only an instance's response. The proxy's own response must
         // finish, because it may be the 403 that tells the client about the denial.
@@ -303,6 +302,7 @@ async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
         pause_limit.end().await;
+        // If the whole connection has become blocked meanwhile, start over once it is writable.
         if !peer.is_blocked() {
             return;
         }

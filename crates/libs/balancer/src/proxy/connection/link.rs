@@ -10,6 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use hyper::{HeaderMap, StatusCode};
 
+const INTERIM_BYTES_MAX: usize = 64 << 10;
+
 #[derive(Debug, Default)]
 pub struct Http1Link {
     /// The encoded interim (1xx) responses that wait to be sent.
@@ -27,6 +29,7 @@ pub struct Http1Link {
     /// sent no response data for a short time.
     pub(super) has_half_closed: AtomicBool,
     /// True if the socket must close with a TCP reset, so that the client notices a truncated body.
+    /// `ClientIo` clears it when it shuts the socket down after a complete response.
     pub(super) needs_reset: AtomicBool,
 }
 
@@ -65,7 +68,8 @@ impl Http1Link {
         self.is_answering.store(is_answering, Relaxed);
     }
 
-    /// Returns true as soon as the client has closed its sending side.
+    /// Returns true as soon as the client has closed its sending side. `has_half_closed` reports
+    /// the same event with a delay, for passing it on to the backend.
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Relaxed)
     }
@@ -97,5 +101,3 @@ impl Http1Link {
         self.is_answering.load(Relaxed) || self.is_writing.load(Relaxed)
     }
 }
-
-const INTERIM_BYTES_MAX: usize = 64 << 10;

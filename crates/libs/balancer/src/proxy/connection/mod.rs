@@ -174,8 +174,9 @@ async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     }
 }
 
-/// During a shutdown, an idle connection stays open for this long. Its client may be about to send
-/// a request, and then learns from the response that the connection is closing.
+/// How long a closing connection waits for one more request. A stopping proxy waits twice: before
+/// it announces the shutdown, so that a client that is about to send a request learns of it from
+/// the response, and afterwards, for a request that crossed the announcement.
 const LAST_REQUEST_WAIT: Duration = Duration::from_secs(2);
 /// How often a connection that is shutting down checks whether it is still in use.
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(2);

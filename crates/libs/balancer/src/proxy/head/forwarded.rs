@@ -51,7 +51,9 @@ struct Hop {
 pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     let scheme = if client.has_tls { "https" } else { "http" };
     let host = headers.get(HOST).filter(|host| !host.is_empty()).cloned();
-    if headers.keys().any(|name| describes_client(name.as_str())) {
+    let has_forwarding_headers = headers.keys().any(|name| describes_client(name.as_str()));
+    if has_forwarding_headers {
+        // Even a trusted proxy may have passed on misspelled headers from its own client.
         remove_untrusted(headers, client.is_trusted);
         if client.is_trusted {
             let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
@@ -128,38 +130,42 @@ fn has_unusual_spelling(name: &HeaderName) -> bool {
 }
 
 /// Appends this hop to the forwarding headers that a trusted proxy has sent, and makes them list
-/// the same hops. The received text of `Forwarded` is kept if it agrees with `X-Forwarded-*`,
-/// because it may say more about each hop. Otherwise, it is rebuilt.
+/// the same hops.
+///
+/// - The earlier hops come from `X-Forwarded-For`, or else from `Forwarded`.
+/// - The original scheme and host come from `X-Forwarded-Proto` and `X-Forwarded-Host`, or else
+///   from the first hop, or else from this hop.
+/// - The received text of `Forwarded` is kept if it agrees with `X-Forwarded-*`, because it may say
+///   more about each hop. Otherwise, it is rebuilt.
 fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded = joined(headers, &FORWARDED);
     let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
-    // This hop's scheme and host are used if no earlier proxy has reported the original ones.
+    // A first hop from `X-Forwarded-For` is only an address. If no other header supplies its scheme
+    // and host, those of this hop stand in.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 
     let chain = chain_of(headers, &forwarded_for, &forwarded_hops, this_hop);
 
     let keeps_forwarded = lacks_only_last_hop(&forwarded_hops, &chain);
-    let hops_in_forwarded = if keeps_forwarded {
-        forwarded_hops.len()
+    if keeps_forwarded {
+        let missing_hops = chain.get(forwarded_hops.len()..).unwrap_or_default();
+        write_hops(&mut forwarded, missing_hops);
     } else {
         forwarded.clear();
-        0
-    };
-    for Hop { name, scheme, host } in chain.iter().skip(hops_in_forwarded) {
-        write_hop(&mut forwarded, name, scheme.as_deref(), host.as_deref());
+        write_hops(&mut forwarded, &chain);
     }
     complete_forwarded_for(&mut forwarded_for, &chain);
 
     // The first hop supplies the scheme and the host that the original client used.
-    let most_detailed = if keeps_forwarded && !forwarded_hops.is_empty() {
+    let hops_as_forwarded = if keeps_forwarded && !forwarded_hops.is_empty() {
         forwarded_hops
     } else {
         chain
     };
-    let first_hop = most_detailed.into_iter().next().unwrap_or_default();
+    let first_hop = hops_as_forwarded.into_iter().next().unwrap_or_default();
     replace_header(headers, FORWARDED, forwarded);
     replace_header(headers, X_FORWARDED_FOR, forwarded_for);
     add_if_missing(headers, X_FORWARDED_PROTO, first_hop.scheme.or(own_scheme));
@@ -246,6 +252,12 @@ impl Hop {
         self.name == other.name
             && agrees(&self.scheme, &other.scheme)
             && agrees(&self.host, &other.host)
+    }
+}
+
+fn write_hops(text: &mut String, hops: &[Hop]) {
+    for Hop { name, scheme, host } in hops {
+        write_hop(text, name, scheme.as_deref(), host.as_deref());
     }
 }
 

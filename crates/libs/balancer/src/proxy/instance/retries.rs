@@ -68,11 +68,7 @@ impl Delivery<'_> {
         &self,
         request: &mut Request<RequestBody>,
     ) -> Result<(Response<InstanceBody>, Lease), Refusal> {
-        let Route {
-            service,
-            retries: policy,
-            ..
-        } = self.route;
+        let service = &self.route.service;
         let mut attempts = Attempts::default();
         // The result of the previous attempt. The client gets it if no instance is left for a
         // retry.
@@ -83,16 +79,14 @@ impl Delivery<'_> {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
             // NTLM and Negotiate authenticate a whole connection, so use the one on which this
-            // client has logged in. A retry gives the login up, in order to reach an untried
-            // instance.
+            // client has logged in.
             let (target, login_connection) = match self.logins.take(service, &selection) {
                 Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // Close the connection, if any, on which this client has logged in to an
-                    // instance with NTLM or Negotiate. It is an HTTP/1 connection, so an HTTP/2
-                    // request cannot use it, and a retry should go to another instance.
+                    // Close the authenticated connection, if there is one. It uses HTTP/1, so an
+                    // HTTP/2 request cannot use it, and a retry should go to another instance.
                     drop(unusable);
                     let target = self.select(&selection, &attempts.tried, last_result.as_deref());
                     (target, None)
@@ -110,10 +104,7 @@ impl Delivery<'_> {
                 // Release the previous attempt's response before the next attempt starts.
                 drop(last_result.take());
                 request.body_mut().restart();
-                // Back off before trying the same instance again, but only if the route has a retry
-                // policy. Without one, an instance is tried again only after it has turned an
-                // HTTP/2 stream away.
-                if policy.is_some() && attempts.tried.contains(&target.instance.id) {
+                if self.needs_back_off(target, &attempts) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
@@ -133,6 +124,17 @@ impl Delivery<'_> {
         result.map_err(|error| self.error_for_client(error))
     }
 
+    /// Returns true if a retry goes to an instance that was already tried, and the route has a
+    /// retry policy. Without one, an instance is tried again only after it has turned an HTTP/2
+    /// stream away, and there is no delay.
+    fn needs_back_off(&self, target: &Target, attempts: &Attempts) -> bool {
+        self.policy().is_some() && attempts.tried.contains(&target.instance.id)
+    }
+
+    fn policy(&self) -> Option<&RetryPolicy> {
+        self.route.retries.as_deref()
+    }
+
     /// Copies the request's headers if a retry could otherwise find them gone.
     ///
     /// Parsing an HTTP/1 response empties the request's header map, to reuse its memory. Only a
@@ -142,7 +144,7 @@ impl Delivery<'_> {
         request: &Request<RequestBody>,
         is_http1: bool,
     ) -> Option<Box<HeaderMap>> {
-        let needs_copy = is_http1 && self.route.retries.is_some();
+        let needs_copy = is_http1 && self.policy().is_some();
         needs_copy.then(|| Box::new(request.headers().clone()))
     }
 
@@ -189,7 +191,7 @@ impl Delivery<'_> {
         // policy. That is also allowed if the last instance turned the HTTP/2 stream away, because
         // it has then not processed the request.
         let last = last?;
-        if self.route.retries.is_none() && !is_stream_turned_away(last) {
+        if self.policy().is_none() && !is_stream_turned_away(last) {
             return None;
         }
         selection.select(&selection::Request {
@@ -289,7 +291,7 @@ impl Delivery<'_> {
         request: &Request<RequestBody>,
         attempts: &mut Attempts,
     ) -> bool {
-        let policy = self.route.retries.as_deref();
+        let policy = self.policy();
         let policy_retries_max = policy.map_or(0, |policy| policy.count);
         let safe_retries_max = policy_retries_max.max(self.settings.retries);
         let (count, count_max) = match result {
@@ -392,14 +394,13 @@ fn record_outcome(
         // The instance is not to blame for this error, so its statistics stay as they are.
         Err(_) => return,
     };
-    match verdict {
-        RequestResult::Good if sent.as_ref().is_ok_and(proves_protocol) => {
-            target.add_protocol(is_http2)
-        }
-        // A failure over an HTTP version that the instance does not support is not counted.
-        // Otherwise, one client could eject it for everyone by asking for gRPC or for an upgrade.
-        RequestResult::Failed if target.lacks_protocol(is_http2) => return,
-        _ => {}
+    // A failure over an HTTP version that the instance does not support is not counted. Otherwise,
+    // one client could eject it for everyone by asking for gRPC or for an upgrade.
+    if matches!(verdict, RequestResult::Failed) && target.lacks_protocol(is_http2) {
+        return;
+    }
+    if matches!(verdict, RequestResult::Good) && sent.as_ref().is_ok_and(proves_protocol) {
+        target.add_protocol(is_http2);
     }
     let now = services::now();
     target.add_latency(now.saturating_sub(sent_at), now);

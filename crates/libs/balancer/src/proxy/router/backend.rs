@@ -25,9 +25,19 @@ use crate::proxy::tls::ServerNameSource;
 use crate::proxy::{Instances, Rules, TlsConfigs};
 use crate::{Instance, LoadBalancer, Selection};
 
+/// The backend has a working instance, or its instances are not known yet.
+const RANK_WORKING: u8 = 0;
+/// The backend has only doubtful instances. Either their requests keep failing, or the catalog does
+/// not show them as healthy, but perhaps only because their agents are restarting.
+const RANK_DOUBTFUL: u8 = 1;
+/// The backend has no instance to try at all.
+const RANK_EMPTY: u8 = 2;
+
 /// A set of instances to which a handler can send requests or connections.
 pub struct Backend {
+    /// The settings of the backend's family.
     pub(in crate::proxy) rules: Arc<Rules>,
+    /// Holds the backend's current instances.
     pub(in crate::proxy) service: Arc<Service>,
     membership: Membership,
     /// A handle for updating this backend's list of instances.
@@ -66,7 +76,8 @@ pub struct Family {
 }
 
 /// A guard that removes a backend's addresses from its `Family` when the backend is dropped, so
-/// that idle connections to them can be closed.
+/// that idle connections to them can be closed. Addresses that were supplied through
+/// `Backend::instances` have no count in the family, and are skipped.
 struct Membership {
     family: Arc<Family>,
     service: Arc<Service>,
@@ -151,12 +162,8 @@ impl Backend {
         dialer
     }
 
-    /// Ranks the backend for failover. A lower rank is better:
-    ///
-    /// - 0: it has a working instance, or its instances are not known yet.
-    /// - 1: it has only doubtful instances. Either their requests keep failing, or the catalog does
-    ///   not show them as healthy, but perhaps only because their agents are restarting.
-    /// - 2: it has no instance to try at all.
+    /// Ranks the backend for failover. A lower rank is better: 0 if it has a working instance or
+    /// its instances are not known yet, 1 if it has only doubtful ones, and 2 if it has none.
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
@@ -165,11 +172,11 @@ impl Backend {
         let has_working_instance =
             !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
         if has_working_instance || !selection.is_known {
-            0
+            RANK_WORKING
         } else if selection.targets().next().is_some() {
-            1
+            RANK_DOUBTFUL
         } else {
-            2
+            RANK_EMPTY
         }
     }
 

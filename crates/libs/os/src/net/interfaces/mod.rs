@@ -41,12 +41,12 @@ pub struct Interface {
     pub flags: InterfaceFlags,
     /// True if the default IPv4 route leads through this interface to a gateway.
     pub has_default_route: bool,
+    /// The fallback for `has_default_route`: if that is false for all interfaces, the one with this
+    /// flag counts as the machine's default interface.
+    ///
     /// True if a default route of any kind leads through this interface, even one without a
     /// gateway, as into a tunnel. Only one interface gets this flag, and an IPv4 route is preferred
     /// to an IPv6 route.
-    ///
-    /// If `has_default_route` is false for all interfaces, the one with this flag counts as the
-    /// machine's default interface.
     pub has_other_default_route: bool,
 }
 
