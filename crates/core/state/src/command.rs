@@ -88,6 +88,8 @@ pub fn may_write(cluster_level: Level, command: &Command) -> Result<(), Refusal>
 fn level_of(command: &Command) -> Level {
     // The order of the arms matters. A subcommand that was introduced later than its siblings must
     // come before the catch-all arm for them, such as `Command::Acl(_)`.
+    //
+    // A level can introduce several features, but is named after only one of them.
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
             LEVEL_OPERATOR

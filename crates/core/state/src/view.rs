@@ -264,13 +264,11 @@ impl View {
             return None;
         };
         let ReadIndexes { answer, change } = catalog::indexes(&self.tables.catalog, query);
-        let index_min = self
-            .tables
-            .index_min()
-            .max(gateways::index(&self.tables, query));
+        let index_min = self.tables.index_min();
+        let gateways_index = gateways::index(&self.tables, query);
         Some(ReadIndexes {
-            answer: answer.max(index_min),
-            change: change.max(index_min),
+            answer: answer.max(index_min).max(gateways_index),
+            change: change.max(index_min).max(gateways_index),
         })
     }
 
@@ -402,9 +400,9 @@ impl View {
         replication::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
-    /// Returns the log position of the last command that erased old values from the KV history,
+    /// Returns the epoch and index of the last command that erased old values from the KV history,
     /// either by a purge or by a limit on how many are kept. A datacenter that has replicated the
-    /// keys up to this position has missed no erasure.
+    /// keys up to this write has missed no erasure.
     pub fn last_erasure(&self) -> replication::EpochIndex {
         self.copies()
             .own_write(RowFamily::Keys, self.copies().erased_at)

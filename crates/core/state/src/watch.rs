@@ -136,6 +136,8 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::Copies => wake(Topic::Copies),
         Event::System => wake(Topic::System),
         Event::Coordinates => wake(Topic::Coordinates),
+        // These events name no topic. After a `Reset`, which also follows a full restore, every
+        // waiting query must run again, so the caller has to handle it.
         Event::Reset | Event::Restored => {}
     }
 }

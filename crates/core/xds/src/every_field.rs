@@ -2,8 +2,9 @@
 //! of a proxy's registration, in a small mesh. The field must either change what Tribune's proxy
 //! and Envoy are sent, or cause a warning. `testdata/idle-fields.txt` lists the exceptions.
 //!
-//! Each test collects one `Case` per field, and passes them to `check`. For each case, `verdict`
-//! sets the field in several variations of the mesh, and compares the `Outcome` before and after.
+//! Each test collects one `Case` per field, and passes them to `check`. For each case,
+//! `who_ignores` sets the field in several variations of the mesh, and compares the `Outcome`
+//! before and after.
 
 use std::time::Duration;
 
@@ -79,6 +80,7 @@ fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
 
 /// Like `add_cases`, but for a type of the HTTP API, which `schema` describes.
 fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec<Case>) {
+    // A schema does not say which strings a field accepts, so try keywords of several fields.
     let texts = json!([
         "v2",
         "/x",
@@ -237,8 +239,8 @@ fn mesh_variations(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Va
         .filter(|change| change.keys().any(|key| key.starts_with(&owner)));
     let changed = changed.map(|change| {
         let mut mesh = mesh.clone();
-        for (pointer, value) in change {
-            set(&mut mesh, pointer, value);
+        for (changed_pointer, value) in change {
+            set(&mut mesh, changed_pointer, value);
         }
         mesh
     });
@@ -269,12 +271,17 @@ fn mesh_variations(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Va
 /// Tests whether setting a field has an effect on Tribune's built-in proxy and on Envoy, and
 /// returns `None` if it affects both. Otherwise returns who silently ignores the field
 /// ("own-proxy", "envoy" or "both"), or "refused" if no value was valid.
-fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
+fn who_ignores(
+    fixture: &Fixture,
+    plain: &Outcome,
+    (pointer, values): &Case,
+) -> Option<&'static str> {
     let mut is_accepted = false;
     let mut affects_own_proxy = false;
     let mut affects_envoy = false;
     for (position, mut mesh) in mesh_variations(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
+        // The outcome of the plain mesh is already known, so do not compute it again.
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
         // Compare with the proxy configurations from before the field is set. If this variation of
         // the mesh is invalid without the field, use those of the unmodified mesh (`plain`).
@@ -289,8 +296,8 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
                     .filter(|warning| !old.warnings.contains(warning))
             };
             // A new warning counts as an effect, because it tells the user that the field is
-            // ignored. A warning that starts with `ONLY_ENVOY` says this only of the built-in
-            // proxy, so it does not count for Envoy.
+            // ignored. A warning that starts with `ONLY_ENVOY` says that only Envoy honours the
+            // field, so it does not excuse Envoy.
             affects_own_proxy |=
                 new.for_own_proxy != old.for_own_proxy || new_warnings().count() > 0;
             affects_envoy |= new.for_envoy != old.for_envoy
@@ -300,11 +307,15 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
             }
         }
     }
-    Some(match (is_accepted, affects_own_proxy, affects_envoy) {
-        (false, ..) => "refused",
-        (_, false, false) => "both",
-        (_, false, true) => "own-proxy",
-        (_, true, _) => "envoy",
+    if !is_accepted {
+        return Some("refused");
+    }
+    let own_proxy_ignores = !affects_own_proxy;
+    let envoy_ignores = !affects_envoy;
+    Some(match (own_proxy_ignores, envoy_ignores) {
+        (true, true) => "both",
+        (true, false) => "own-proxy",
+        (false, _) => "envoy",
     })
 }
 
@@ -312,7 +323,8 @@ fn fixture() -> Fixture {
     serde_json::from_slice(include_bytes!("../testdata/mesh.json")).unwrap()
 }
 
-/// Asserts that the fields which are silently ignored are exactly those in `idle-fields.txt`.
+/// Asserts that the fields which are silently ignored are exactly those in `idle-fields.txt`. Each
+/// line there has a result of `who_ignores`, a space, and the field's JSON pointer.
 fn check(cases: &[Case]) {
     let fixture = fixture();
     let plain = outcome(&fixture.mesh).unwrap();
@@ -329,7 +341,7 @@ fn check(cases: &[Case]) {
         let expected = listed
             .iter()
             .find_map(|line| line.strip_suffix(&format!(" {}", case.0)));
-        let found = verdict(&fixture, &plain, case);
+        let found = who_ignores(&fixture, &plain, case);
         if found != expected {
             differences.push(format!("{} {}", found.unwrap_or("has an effect:"), case.0));
         }

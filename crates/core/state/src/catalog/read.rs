@@ -1,11 +1,11 @@
-//! Answers catalog queries, and finds the index of each answer. An answer joins nodes, instances
-//! and checks, and can be much larger than the state, so each read has a budget for its work. The
-//! index is found without computing the answer, because blocking queries and the cache often need
-//! only the index.
+//! Answers catalog queries. An answer joins nodes, instances and checks, and can be much larger
+//! than the state, so each read has a budget for its work. `body` computes the rows, through a
+//! `Reader`. Indexes are found without the rows, because blocking queries often need nothing else:
 //!
-//! `body` computes the rows, through a `Reader`. The client sees the index from `answer_index`,
-//! except where `index_without_wait` replaces it for a query that does not block. `indexes` adds a
-//! second index, which only decides when a blocking query wakes.
+//! - `answer_index` is the index of the last change to the rows. A blocking query reports it.
+//! - `index_without_wait` replaces that index for two kinds of query, if they do not block.
+//! - `ReadIndexes::change`, from `indexes`, is not reported. It decides when a blocking query
+//!   wakes.
 //!
 //! Source: Consul 2.1 documentation, "Blocking queries"; transcripts.
 
@@ -90,7 +90,8 @@ pub(crate) fn body_of_rows<'a>(
             CatalogBody::Instances(reader.keep_tags_and_health(read, matching))
         }
         Catalog::ServiceStatus(read) => {
-            let rows = instances.filter(|row| reader.has_tags(&row.service, &read.tags));
+            let rows =
+                instances.filter(|row| reader.has_tags_within_budget(&row.service, &read.tags));
             CatalogBody::InstanceStatuses(
                 reader.keep_matching_statuses(read, rows.map(Instance::status)),
             )
@@ -111,7 +112,7 @@ pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndex
     let change = match &query.what {
         // As in Consul, the index reported for a service's checks normally rises when any check in
         // the catalog changes. A blocking query should wake only once the service's own index has
-        // risen too, so take the lower of the two.
+        // risen too. The lower of the two is above the client's index only if both are.
         //
         // Source: Consul's behaviour, as recorded in transcripts/agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
@@ -185,14 +186,10 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
 /// The context of one catalog read: the tables, the caller's permissions, and how much more work
 /// the read may do.
 ///
-/// Instances are filtered on one of two paths, which test the same conditions:
-///
-/// | Condition | Instances with checks | Instances with one status |
-/// |---|---|---|
-/// | ACL permissions | `readable_instances` | `readable_statuses` |
-/// | Tags | `keep_tags_and_health` | `readable_statuses` |
-/// | Health | `keep_tags_and_health` | `keep_matching_statuses` |
-/// | Node metadata, filter | `keep_meta_and_filter` | `keep_matching_statuses` |
+/// Instances are returned in one of two forms: with their checks (`service`), or with one overall
+/// status (`service_statuses`). Both are filtered by ACL permissions, tags, health, node metadata
+/// and the query's filter. The `readable_*` methods start from the tables and apply the ACLs. The
+/// `keep_*` methods take rows that are already joined, so that `body_of_rows` can reuse them.
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
@@ -200,6 +197,7 @@ struct Reader<'a> {
     /// gateways for an ingress query, and terminating gateways for a query for mesh endpoints.
     gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
+    /// Decides which rows the caller may read, and remembers whether it has hidden any.
     permissions: &'a RowFilter<'a>,
     /// The number of steps that the read may still spend on filtering rows. If they run out, the
     /// query fails as too costly.
@@ -309,6 +307,7 @@ impl Reader<'_> {
             })
         });
         NodeInfo {
+            // Nodes are only counted, so a blank row is enough.
             node: Arc::default(),
             services: services.collect(),
             checks: checks.collect(),
@@ -390,7 +389,7 @@ impl Reader<'_> {
     /// failing if one of its checks is not passing, so a warning counts too.
     fn keep_tags_and_health(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
         found.retain(|instance| {
-            self.has_tags(&instance.service, &read.tags)
+            self.has_tags_within_budget(&instance.service, &read.tags)
                 && (!read.passing || !instance.is_failing())
         });
         self.sort_by_distance(&mut found, |instance| &instance.node.node);
@@ -427,8 +426,9 @@ impl Reader<'_> {
         read: &ServiceRead,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> Vec<InstanceStatus> {
-        let rows = rows
-            .filter(|row| self.permissions.shows_instance(row) && self.has_tags(row, &read.tags));
+        let rows = rows.filter(|row| {
+            self.permissions.shows_instance(row) && self.has_tags_within_budget(row, &read.tags)
+        });
         self.keep_matching_statuses(read, self.tables.with_status(rows))
     }
 
@@ -554,7 +554,7 @@ impl Reader<'_> {
 
     /// True if the instance has every wanted tag. Each comparison of two tags counts towards the
     /// read's limit on work.
-    fn has_tags(&self, service: &ServiceRow, wanted: &[String]) -> bool {
+    fn has_tags_within_budget(&self, service: &ServiceRow, wanted: &[String]) -> bool {
         let tag_count = service.tags.as_ref().map_or(0, |tags| tags.len());
         let steps = u64::try_from(tag_count).unwrap_or(u64::MAX);
         wanted

@@ -75,15 +75,15 @@ impl VirtualAddresses {
         if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
             self.assign(service, wanted);
         }
-        // If `wanted` was invalid or taken, the service may still have no address. `number_for`
-        // returns the service's address if it has one, and otherwise the lowest free one. It
-        // returns `None` if all addresses are taken.
+        // `assign` does nothing if the service has an address or the offset is taken. So the
+        // service may still lack an address, and then gets the lowest free one.
         let Some(number) = self.number_for(service) else {
-            return 0;
+            let no_address_left = 0;
+            return no_address_left;
         };
         self.assign(service, number);
-        let count = self.pinned.entry(service.clone()).or_default();
-        *count = count.saturating_add(1);
+        let pin_count = self.pinned.entry(service.clone()).or_default();
+        *pin_count = pin_count.saturating_add(1);
         number
     }
 

@@ -77,9 +77,9 @@ pub(super) fn leave(
         return was_listed;
     }
 
-    // If the server is already recorded as having left, update the record only if the reason
-    // differs. The reason `Gone` says only that the server is not running, and allows it to rejoin.
-    // It must not replace a reason such as `Removed`, which forbids rejoining.
+    // A new reason replaces the recorded one, except for `Gone`. That reason says only that the
+    // server is not running, and allows it to rejoin. It must not replace a reason such as
+    // `Removed`, which forbids rejoining.
     if let Some(previous) = &previous
         && (previous.reason == reason || reason == LeaveReason::Gone)
     {

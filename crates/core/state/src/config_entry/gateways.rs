@@ -115,8 +115,9 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     // An ingress gateway that is configured for the wildcard `*` leads to a service only if that
     // service is in the mesh. Adding or removing the service's sidecars or Connect-native instances
     // can thus change the answer to an ingress query. So include the index of their last change.
+    let may_have_wildcard = !names.is_empty();
     if let Catalog::Ingress(read) = &query.what
-        && !names.is_empty()
+        && may_have_wildcard
     {
         highest = highest.max(catalog_indexes.of_connect(&read.service));
     }

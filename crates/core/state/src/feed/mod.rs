@@ -43,9 +43,9 @@ pub struct FeedQuery {
     pub topics: Vec<FeedTopic>,
     /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the subscriber is a client agent's cache, which follows a single topic. Its batches
-    /// include the index to report to blocking queries ([`TopicIndex`]), and omit the previous
-    /// contents of an updated row.
+    /// True if the subscriber is a client agent's cache, which follows a single topic. "View" means
+    /// that cache here, not the server's `View`. The cache's batches include the index to report to
+    /// blocking queries ([`TopicIndex`]), and omit the previous contents of an updated row.
     pub is_for_view: bool,
 }
 
@@ -233,9 +233,8 @@ impl Batch {
     /// True if the subscriber has asked for changes after an index that the server has not reached.
     /// Either the server lags or the cluster has lost writes, and only the leader can tell which.
     ///
-    /// `answer_index` is the blocking-query index that came with the batch. A server answers such a
-    /// subscriber at once, with an empty batch that ends at the subscriber's own position, and with
-    /// an `answer_index` just above that position.
+    /// The batch has no flag for this. The server signals it with an empty batch that ends at the
+    /// subscriber's own position, and a blocking-query index (`answer_index`) just above that end.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
@@ -243,11 +242,13 @@ impl Batch {
     /// Decides whether this batch, which was fetched for a subscriber at the position `start`, can
     /// also be sent to a second subscriber at `position` without skipping or repeating a change.
     pub fn fit(&self, start: Position, position: Position) -> BatchReuse {
-        // A subscriber at the same position can use the batch, but only if the batch moves it
-        // forward. Otherwise it would be sent the same batch over and over.
-        if start == position && start != self.end {
+        // The batch was fetched for exactly this position, so it needs no further checks. But it
+        // must move the subscriber forward, or the subscriber would be sent it over and over.
+        let was_fetched_for_position = start == position;
+        let moves_forward = start != self.end;
+        if was_fetched_for_position && moves_forward {
             BatchReuse::Next
-        } else if self.is_behind(position) {
+        } else if self.is_already_received_at(position) {
             BatchReuse::Known
         } else if self.is_compatible_with(position) && self.follows_directly(start, position) {
             BatchReuse::Next
@@ -258,7 +259,7 @@ impl Batch {
 
     /// True if a subscriber at `position` has already got as far as the end of this batch. Indexes
     /// of different clusters are unrelated, so both must be from the same cluster.
-    fn is_behind(&self, position: Position) -> bool {
+    fn is_already_received_at(&self, position: Position) -> bool {
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
         // One write can change many rows at the same index. `whole_index` is the last index of
         // which the subscriber has received all changes.
@@ -306,8 +307,9 @@ pub enum BatchReuse {
 pub enum ResetCause {
     /// This is the subscriber's first request, so it has named no index to continue from.
     Start,
-    /// The server does not remember changes as far back as the subscriber's last index, or the
-    /// cluster has lost writes that the subscriber has seen.
+    /// The subscriber's position is from this cluster, but cannot be continued. Either the server
+    /// does not remember changes that far back, or the position's epoch shows that the cluster has
+    /// lost writes that the subscriber has seen.
     TooOld,
     /// The subscriber's ACL permissions have changed since its last request.
     Permissions,

@@ -3,7 +3,8 @@
 //! else is reset with a snapshot of all its rows.
 //!
 //! An answer has two indexes. `Batch::end` says where the subscriber continues. The *blocking
-//! index* beside the batch wakes the subscriber if it is above the subscriber's own index.
+//! index* beside the batch wakes the subscriber if it is above the subscriber's own index. An
+//! agent's cache also gets a `TopicIndex`, which it passes on to its own clients.
 //!
 //! An *epoch* is the part of the log between two elections, restores or recoveries. A position
 //! names its epoch, so that a server can tell whether the subscriber has seen lost writes.
@@ -88,7 +89,7 @@ pub(crate) fn answer(
 fn current_position(view: &View, scope: Scope) -> Position {
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
     Position {
-        index: settled_index(view),
+        index: index_to_continue_from(view),
         // `place` is set only if some of the changes at `index` are still missing.
         place: None,
         scope: Some(scope),
@@ -138,7 +139,7 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 ///
 /// The new leader's epoch is recorded only by a later entry. A subscriber that stopped at the empty
 /// entry would have a new index with the old epoch, which could look like a loss of writes.
-fn settled_index(view: &View) -> Index {
+fn index_to_continue_from(view: &View) -> Index {
     // A new leader's empty entry has no timestamp, so the clock that measures the cluster's running
     // time counts as interrupted until the next command.
     let is_last_empty = view
@@ -164,19 +165,24 @@ fn has_all_writes_up_to(view: &View, position: Position) -> bool {
 /// on, newest first.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
-    let (_, first_epoch) = cluster_id.as_u64_pair();
     // The tables for replication between datacenters record the epochs, but only once all servers
     // support that. Until then, the whole log is one epoch, whose id is taken from the cluster id.
     let replication = view.copies();
     let implied_epoch = if replication.has_begun() {
         None
     } else {
-        Some(first_epoch)
+        Some(first_epoch(cluster_id))
     };
     replication
         .epochs_since(since)
         .chain(implied_epoch)
         .map(move |epoch| hash_epoch(epoch, cluster_id))
+}
+
+/// Returns the id of a cluster's first epoch, which is the low 64 bits of the cluster's id.
+fn first_epoch(cluster_id: uuid::Uuid) -> u64 {
+    let (_, low_bits) = cluster_id.as_u64_pair();
+    low_bits
 }
 
 /// Reduces the id of an epoch to the 16 bits that a subscriber's position stores.
@@ -187,8 +193,7 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
 fn hash_epoch(epoch: u64, cluster_id: uuid::Uuid) -> u16 {
     let (first_id_bits, ..) = cluster_id.as_fields();
     let [_, hash_of_first_epoch] = halves(first_id_bits);
-    let (_, first_epoch) = cluster_id.as_u64_pair();
-    let difference = xor_of_words(epoch ^ first_epoch);
+    let difference = xor_of_words(epoch ^ first_epoch(cluster_id));
     hash_of_first_epoch ^ difference
 }
 
@@ -297,9 +302,10 @@ impl FeedRead<'_> {
 
         // Removing tombstones can raise the index of a KV prefix query without changing any row. A
         // client agent's cache answers such queries itself, so it must be told the new index.
-        let cache_missed_reaping = self.is_for_cache() && journal.reaped > since;
+        let tombstones_removed_at = journal.reaped;
+        let cache_needs_new_index = self.is_for_cache() && tombstones_removed_at > since;
         let is_unchanged = |topic: &FeedTopic| self.is_known_unchanged(topic, since);
-        if !cache_missed_reaping && topics.iter().all(is_unchanged) {
+        if !cache_needs_new_index && topics.iter().all(is_unchanged) {
             return (self.idle_index(), batch);
         }
 
@@ -357,7 +363,7 @@ impl FeedRead<'_> {
         // deletion, to know what to remove.
         let is_cache_update = self.is_for_cache() && new_row.is_some();
         let old_row = if is_cache_update { None } else { old_row };
-        self.without_old_value(Change {
+        self.withhold_outdated_values(Change {
             before: old_row.cloned(),
             after: new_row.cloned(),
             ..*change
@@ -382,7 +388,7 @@ impl FeedRead<'_> {
     ///
     /// Returns `None` if the value that `change` wrote is outdated too. The subscriber misses
     /// nothing, because it receives the later change in the same batch.
-    fn without_old_value(&self, mut change: Change) -> Option<Change> {
+    fn withhold_outdated_values(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
             && history.is_off(row.key())
@@ -414,7 +420,8 @@ impl FeedRead<'_> {
                 // reports.
                 let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
                 let has_table_moved = may_have_table_index && kv.index > since;
-                self.view.journal().reaped > since || has_table_moved
+                let were_tombstones_removed = self.view.journal().reaped > since;
+                were_tombstones_removed || has_table_moved
             }
             // For topics other than KV keys and prefixes, assume that `X-Consul-Index` may have
             // risen even though no row has changed.

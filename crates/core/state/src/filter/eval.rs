@@ -1,12 +1,13 @@
-//! Runs a filter over a row. The row's `Serialize` implementation supplies its fields by name.
+//! Runs a filter over a row. Each comparison serialises the row into a `ValueTest`, which follows
+//! the steps of the selector (a path such as `Meta.env`) and tests the value at their end. A result
+//! that is known early is returned as `Err(EarlyAnswer(result))`, only to stop serde.
 //!
-//! Each comparison serialises the row into a `ValueTest`, which follows the steps of the selector
-//! (a path such as `Meta.env`) and tests the value at their end. As soon as the result is known, it
-//! is returned as `Err(EarlyAnswer(result))`, which stops serde. That is not a failure.
+//! A value can be missing in two ways. The `result_*` methods give the final result, in which a
+//! negated operator such as `!=` is already accounted for.
 //!
-//! A value can be missing in two ways. An *omitted* field (skipped by serde, or JSON `null`) counts
-//! as the empty value of its type. An *absent* value (`None`, or a key that a map lacks) has no
-//! value to compare. Whichever function decides the result calls `negate_if_needed`, once.
+//! - An *absent* value (`None`, or a key that a map lacks) goes to `result_if_not_found`.
+//! - An *omitted* field (skipped by serde, or JSON `null`) goes to `result_for_omitted_field`,
+//!   which compares the empty value of the field's type, in `result_for_empty_value`.
 
 use std::fmt::Display;
 
@@ -83,7 +84,8 @@ enum Condition<'a> {
 struct EarlyAnswer(bool);
 
 /// Ends a comparison that cannot be completed, because the query's budget is exceeded or the row
-/// fails to serialise.
+/// fails to serialise. It looks like an ordinary false, so the query must check
+/// `Budget::is_exceeded` before it trusts the result.
 const GIVE_UP: EarlyAnswer = EarlyAnswer(false);
 
 impl<'a> ValueTest<'a> {
@@ -359,13 +361,16 @@ impl<'a> Container<'a> {
     /// if that element decides it.
     fn check_element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
         let test = self.test;
-        let holds = match test.condition {
-            // Any element proves that the list or map is not empty.
-            Condition::Check(Check::Empty) => false,
-            Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => true,
-            _ => return Ok(()),
-        };
-        Err(EarlyAnswer(test.negate_if_needed(holds)))
+        let end_with = |holds: bool| Err(EarlyAnswer(test.negate_if_needed(holds)));
+        match test.condition {
+            // One element is enough to disprove `is empty`.
+            Condition::Check(Check::Empty) => end_with(false),
+            // One equal element is enough to prove `in`.
+            Condition::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => {
+                end_with(true)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns true if `value` serialises to exactly the string `wanted`.

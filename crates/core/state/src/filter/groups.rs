@@ -53,7 +53,8 @@ impl<'a> Groups<'a> {
             let only_batch = 0;
             batches.insert(only_batch, captures(&regex, text));
         } else if let Ok(parsed) = ast::parse::Parser::new().parse(&source) {
-            // Parsing always succeeds, because `compile` has just accepted the same source.
+            // `compile` has just accepted the same source, so the parse above succeeds. The visit
+            // cannot fail either, and records where each capture group opens.
             let Ok(()) = ast::visit(
                 &parsed,
                 OpeningCollector {
@@ -80,11 +81,8 @@ impl<'a> Groups<'a> {
         // `BATCH_GROUPS` groups, and so on. Group 0, the whole match, is read from batch 0.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
-        // To limit memory use, a regular expression with many capture groups is run once for each
-        // batch of groups that is requested. Check whether `batch` contains any groups that are
-        // extracted in this way. `self.openings` has one element for each group of such an
-        // expression. It is empty for an expression with few groups, because `Groups::new` has
-        // already extracted those.
+        // `self.openings` lists the groups that are extracted on demand. It is empty for an
+        // expression with few groups, because `Groups::new` has already extracted those.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
             // The memory that a match needs grows with the number of capture groups. So

@@ -106,6 +106,7 @@ impl<'a> Search<'a> {
             // older change can be in the result. A change at exactly that index can, because ties
             // are broken by key name.
             if found.len() >= self.limit && change.index < oldest_found {
+                // It then does not matter how much further back the journal reaches.
                 return Some(found.into_values().collect());
             }
             let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref()) else {
@@ -120,11 +121,11 @@ impl<'a> Search<'a> {
             };
             // Add a key only at the newest change in its history. The journal also lists writes
             // that left the value as it was, and those create no version.
-            let is_last_change = history
+            let is_newest_version = history
                 .changes
                 .last()
                 .is_some_and(|last| last.index == change.index);
-            if is_last_change {
+            if is_newest_version {
                 found.insert(history.key, history);
                 oldest_found = change.index;
             }
@@ -151,6 +152,7 @@ impl<'a> Search<'a> {
             .history
             .of(&tables.kv, target)
             .filter(|history| is_visible(history.key));
+        // The key with the newest version ranks first, and keys without a version rank last.
         let mut ranked: Vec<_> = visible
             .map(|history| (Reverse(newest_version_before(&history, before)), history))
             .collect();
@@ -197,6 +199,8 @@ fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Inde
 /// Returns the index and the value of the version that `change` has replaced, or `None` if no
 /// earlier version is known.
 fn replaced(change: &Change) -> Option<(Index, PreviousState)> {
+    // `previous` is the index of the key's preceding change, or 0 if that is not known. The
+    // replaced row's own index is the second choice, because a deleted key has no row.
     let knows_previous_change = change.previous > Index(0);
     let index = if knows_previous_change {
         change.previous
@@ -215,6 +219,7 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     let mut versions = Vec::<Version>::new();
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
+            // This change has replaced the version that was listed last, and so reveals its value.
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
             // The history has no record of the write that stored the replaced value, so list that
             // version without a time or an author.
@@ -228,12 +233,11 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             }
             (_, None) => {}
         }
-        let index = change.index;
-        let made = Some((change.wall_ms, change.by.clone()));
+        let time_and_author = (change.wall_ms, change.by.clone());
         versions.push(Version {
             key: key.clone(),
-            index,
-            made,
+            index: change.index,
+            made: Some(time_and_author),
             value: VALUE_UNKNOWN,
         });
     }

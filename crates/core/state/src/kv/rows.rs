@@ -358,6 +358,7 @@ impl KvTables {
             let name = name_of(row.key());
             let is_repeated = names.last().is_some_and(|last| last.as_bytes() == name);
             if is_repeated {
+                // Keys are unique, so a name that two keys share was cut after a separator.
                 let next_name = prefix_end(&full_key(name));
                 rows = self.rows.starting_at(next_name.as_slice());
             } else {

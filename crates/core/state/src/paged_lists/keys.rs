@@ -33,7 +33,9 @@ pub(super) fn folder<'a>(
         if is_new {
             total += 1;
         }
-        let is_on_page = total > query.offset && total <= query.end();
+        // The current entry is the last one counted, so its position starts at 1.
+        let position = total;
+        let is_on_page = position > query.offset && position <= query.end();
         if !is_on_page {
             continue;
         }

@@ -143,7 +143,11 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
         .map(|target| (&*target.datacenter, &*target.service));
     // List the places to fail over to, as pairs of a datacenter and a service name. An empty
     // datacenter means `home`, and an empty service name means `query.service`.
-    let candidates = nearest.chain(listed).map(|name| (name, "")).chain(targets);
+    let same_service = "";
+    let candidates = nearest
+        .chain(listed)
+        .map(|name| (name, same_service))
+        .chain(targets);
 
     // `order` collects the datacenters and services to fail over to, without duplicates. Start it
     // with the query's own datacenter and service, so that the query never fails over to itself.
@@ -176,5 +180,6 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
             order.push(target);
         }
     }
+    // Drop the query's own datacenter and service again.
     order.split_off(1)
 }

@@ -152,15 +152,11 @@ fn purged_error(node: &str) -> String {
 /// `rollout` writes or deletes it.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
     tables.history.prefixes_off().any(|prefix_off| {
-        // `scope` is the prefix of the keys that an error message might quote, and `prefix_off` is
-        // a prefix whose old values must not be kept. Only keys under both prefixes require erasing
-        // the message. For `a/` and `a/b/`, those are the keys under `a/b/`. The longer prefix
-        // sorts last, so `max` picks it.
+        // The keys under both `a/` and `a/b/` are those under `a/b/`. The longer prefix sorts last,
+        // so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // An error message must be erased if it might quote a key whose history is turned off, as
-        // it is under `prefix_off`. The message can only quote keys under the prefix `scope`. So
-        // ignore `prefix_off` if the two prefixes have no keys in common. Also ignore it if a more
-        // specific setting turns the history back on for the common keys (`overlap`).
+        // Skip `prefix_off` if it has no keys in common with `scope`, or if a more specific setting
+        // turns the history back on for the common keys.
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }

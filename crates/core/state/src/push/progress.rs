@@ -19,6 +19,9 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
+/// The index that a sync reports for a failure that concerns no particular version of the keys.
+const NO_VERSION: u64 = 0;
+
 /// An agent's report to the leader about how its node uses KV keys. It says which version of the
 /// keys was delivered to local files or programs, and which clients watch keys through the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -153,19 +156,23 @@ impl TargetVersion {
     /// `newest` is the index of the last change under the prefix. Reaching it is enough even if the
     /// awaited index is higher, because the keys have not changed since.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
+        let rollouts_in_use = &version.pushes;
         match self {
             TargetVersion::Index(index) => {
-                let has_all_changes = version.index >= index.min(newest).0;
+                let required_index = index.min(newest);
+                let has_all_changes = version.index >= required_index.0;
                 // A rollout that has ended may have been cancelled, so a node that still uses its
                 // values is out of date until it reads the keys again.
                 let is_running = |id: &u64| running.contains(&Index(*id));
-                has_all_changes && version.pushes.iter().all(is_running)
+                has_all_changes && rollouts_in_use.iter().all(is_running)
             }
             // The node must have read the keys at exactly `index`, because later writes replaced
             // some values. It must also use no values from a rollout, which would override the keys
             // that it read.
-            TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
-            TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
+            TargetVersion::Replaced(index) => {
+                version.index == index.0 && rollouts_in_use.is_empty()
+            }
+            TargetVersion::Rollout(id) => rollouts_in_use.contains(&id.0),
         }
     }
 }
@@ -195,8 +202,8 @@ pub fn progress(
         }
         for sync in syncs {
             let state = sync_state(sync, &reaches_target);
-            // Only one error can be reported for the node, so prefer that of the worst sync. States
-            // sort from best (`Current`) to worst (`Failed`).
+            // Only one error can be reported for the node, so prefer that of the worst sync. If
+            // that sync has no error message, the message of a milder sync remains.
             let is_worst_so_far = state > NodeState::Current && state >= result.state;
             if is_worst_so_far && !sync.error.is_empty() {
                 result.error = format!("{}: {}", sync.name, sync.error);
@@ -237,9 +244,9 @@ fn sync_state(sync: &SyncStatus, reaches_target: &dyn Fn(&KeysVersion) -> bool) 
             NodeState::Behind
         };
     };
-    // A failure at index 0 is not caused by the values, so newer values will not help. For example,
-    // the node may not be allowed to read the keys.
-    let fails_every_version = failed.index == 0;
+    // A failure that names no version is not caused by the values, so newer values will not help.
+    // For example, the node may not be allowed to read the keys.
+    let fails_every_version = failed.index == NO_VERSION;
     // A sync that has not tried the awaited values yet may still succeed with them, so it is only
     // behind. An error while or after applying those values is a failure.
     if has_applied_target || fails_every_version || reaches_target(failed) {

@@ -27,6 +27,9 @@ use crate::table::{Section, Table, section};
 /// name of the key follows.
 pub(super) const CONFLICT: &str = "another write has changed";
 
+/// The modify index that stands for a key that does not exist.
+const ABSENT_KEY_INDEX: Index = Index(0);
+
 /// The number of instances of each service on a node, by which a rollout notices that an instance
 /// has disappeared. Instance ids would not work, because they may change when a program restarts.
 pub type Instances = SortedMap<ServiceName, u32>;
@@ -53,7 +56,7 @@ impl Edit {
 
     /// True if `row`, the key's present row, has the expected index, or if no index is expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
-        let present_index = row.map_or(Index(0), |row| row.modify_index);
+        let present_index = row.map_or(ABSENT_KEY_INDEX, |row| row.modify_index);
         self.expected
             .is_none_or(|expected| expected == present_index)
     }
@@ -191,19 +194,28 @@ impl Rollout {
     /// Before the write to the KV store, these are the selected nodes. Afterwards, they include the
     /// other nodes that sync a changed key, unless those have been down since before the rollout.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
-        let mut followers = Vec::new();
-        let is_written = self.written().is_some();
-        if !is_written {
-            for node in self.selected() {
-                followers.push(self.follower(catalog, pushes, node, Some(&self.prefix)));
-            }
-            return followers;
+        // A node that was given the new values must report, even if it has stopped syncing since.
+        let must_report =
+            |node: &NodeName| self.follower(catalog, pushes, node, Some(&self.prefix));
+        if self.written().is_none() {
+            return self.selected().map(must_report).collect();
         }
+        let mut followers = self.followers_besides_witnesses(catalog, pushes);
+        followers.extend(self.witnesses.keys().map(must_report));
+        followers
+    }
 
+    /// Returns the nodes that sync one of the rollout's keys but are not in `self.witnesses`.
+    /// Leaves out those that have been down since before the rollout.
+    fn followers_besides_witnesses(
+        &self,
+        catalog: &CatalogTables,
+        pushes: &PushTables,
+    ) -> Vec<Follower> {
+        let mut followers = Vec::new();
         for node in pushes.follows.keys() {
             let is_registered = catalog.node(node).is_some();
-            // A node that has left the catalog will not report. The next loop adds the nodes in
-            // `self.witnesses`, so skip them here to avoid duplicates.
+            // A node that has left the catalog will not report.
             if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
@@ -212,9 +224,6 @@ impl Rollout {
             if !follower.prefixes.is_empty() && !self.was_already_down(&follower) {
                 followers.push(follower);
             }
-        }
-        for node in self.witnesses.keys() {
-            followers.push(self.follower(catalog, pushes, node, Some(&self.prefix)));
         }
         followers
     }

@@ -113,27 +113,23 @@ fn undo_obstacle(
     differences: &[KeyDiff],
 ) -> Option<&'static str> {
     let end = rollout.end.as_ref()?;
-    // `end.error` is empty if the KV change was delivered to all nodes successfully. If the
-    // delivery was stopped for any reason, even by an operator, `end.error` has a message.
+    // A rollout has an error message if it was stopped for any reason, even by an operator.
     let has_failed = !end.error.is_empty();
     if !has_failed || !rollout.changes(target) {
         return None;
     }
 
-    // `rollout` is a staged KV change that has failed. Check whether anyone else has changed its
-    // keys since, by looking at their newest change, `last`. Nobody has in two cases:
-    //
-    // - `last` happened before the rollout began (`rollout.id`), so the rollout wrote nothing.
-    // - `last` is the rollout's own rollback, which restored the old values at `end.index`.
-    let is_unchanged_since = last.index < rollout.id || last.index == end.index;
+    // Nobody else has changed the failed rollout's keys if their newest change, `last`, precedes
+    // the rollout, or is the rollout's own rollback at `end.index`.
+    let began_at = rollout.id;
+    let is_unchanged_since = last.index < began_at || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);
     }
 
     let written_at = rollout.written()?;
-    // `rollout` wrote new KV values at the index `written_at`, and then failed. The requested undo
-    // must not bring those bad values back. `difference.before` is the row that the undo would
-    // restore for a key, so look for one that was written at that index.
+    // The undo must not bring back the values that the failed rollout wrote. `difference.before` is
+    // the row that the undo would restore for a key.
     let restores_failed_values = differences
         .iter()
         .filter_map(|difference| difference.before.as_ref())

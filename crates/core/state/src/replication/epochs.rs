@@ -14,20 +14,17 @@ use serde::{Deserialize, Serialize};
 use super::{EpochIndex, Era, VersionVector};
 use crate::Index;
 
-/// How many recent Raft leaders keep an id of their own. To save space, all older leaders share one
-/// id.
+/// How many recent leaders' epochs keep an id of their own. Older epochs are folded into one.
 ///
-/// Each leader tags its writes with a random id. If the cluster loses writes and reuses their log
-/// indexes, a datacenter that replicates from it notices that by the different id. A datacenter
-/// that was disconnected for more elections than this limit cannot notice such a loss.
+/// A datacenter that replicates from this one notices lost writes by a differing epoch id. If it
+/// was disconnected for more elections than this limit, it cannot notice such a loss.
 pub const LEADER_EPOCHS_MAX: usize = 128;
 
 /// The value of `EpochIndex::epoch` for a write whose datacenter of origin is unknown.
 pub const UNKNOWN_EPOCH: u64 = 0;
 
-/// Divides a datacenter's Raft log into consecutive ranges, called epochs. Each election, restore
-/// or recovery begins a new epoch with a random id. The list holds the id and the first log index
-/// of each epoch, oldest first.
+/// The epochs of one datacenter's Raft log, oldest first. Each element names the first write of an
+/// epoch, by the epoch's id and its first log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epochs(pub(super) Vec<EpochIndex>);
@@ -46,9 +43,8 @@ impl Epochs {
         }
     }
 
-    /// Returns the ids of the epochs from the log index `index` on, newest first. An epoch is the
-    /// range of the log from one election, restore or recovery to the next. The epoch that contains
-    /// `index` is included.
+    /// Returns the ids of the epoch that contains the log index `index` and of all later epochs,
+    /// newest first.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
         let first = self
             .0
@@ -66,14 +62,15 @@ impl Epochs {
 
     /// True if this datacenter's log still includes the write that `position` identifies, and no
     /// restore or recovery has happened since that write.
+    ///
+    /// Folding an epoch changes its id, so the result is false for a position that has the old id.
     pub(super) fn continues_from(&self, position: EpochIndex) -> bool {
         let present_era = self.0.last().map(|start| Era::of(start.epoch));
         present_era == Some(position.era()) && self.write_at(position.index) == position
     }
 
-    /// Returns one id for each era of this cluster's log, oldest first. An era begins when the
-    /// cluster is created, restored from a backup or recovered. Other datacenters use these ids to
-    /// recognize this cluster's own writes, and to notice that it has been restored.
+    /// Returns the id of the first epoch of each era, oldest first. Other datacenters use these ids
+    /// to recognize this cluster's own writes, and to notice that it has been restored.
     pub(super) fn first_of_each_era(&self) -> Vec<u64> {
         let mut epochs: Vec<u64> = self.0.iter().map(|start| start.epoch).collect();
         epochs.dedup_by_key(|epoch| Era::of(*epoch));
@@ -85,15 +82,12 @@ impl Epochs {
     }
 
     /// Returns a version vector of this datacenter's own writes up to the index `last`. The vector
-    /// has one entry for each recent Raft leader, with the highest index that the leader wrote.
-    /// Older leaders share entries.
+    /// maps the id of each epoch to the epoch's last index, capped at `last`.
     ///
-    /// Leaders that were elected after `last` are left out, because they made none of those writes.
-    /// If they were included, a datacenter that fetched the vector before an election would seem to
-    /// be missing writes, compared with one that fetched it afterwards.
+    /// Epochs that began with an election after `last` are left out, because they have none of
+    /// those writes. If they were included, a datacenter that fetched the vector before an election
+    /// would seem to be missing writes, compared with one that fetched it afterwards.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        // The log is divided into epochs, each of which begins with an election, a restore or a
-        // recovery. `self.0` holds only the first index of each epoch, so compute the last one too.
         // An epoch ends just before the next one starts, and the newest epoch ends at `last`.
         let end_indexes = self
             .0
@@ -104,14 +98,9 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
-            // The log is divided into epochs, each of which begins with an election, a restore or a
-            // recovery. `vector` describes our writes up to the index `last`, by mapping each
-            // epoch's id to its last index.
-            //
-            // An epoch that begins after `last` contains none of those writes, so it is normally
-            // left out. But include it if a restore or recovery began it (`begins_era`). Two
-            // datacenters look for such an id in both of their vectors, to check that one has
-            // replicated from the other before.
+            // List the first epoch of an era even if it begins after `last`. Its entry then covers
+            // none of its writes, and only names the era. Two datacenters look for a common era in
+            // their vectors, to check that one has replicated from the other before.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -121,25 +110,16 @@ impl Epochs {
         vector
     }
 
-    /// Records that a new leader's log entries begin at `first_index`, and gives that range of the
-    /// log a random id. If the cluster later loses writes and reuses their indexes, other
-    /// datacenters can tell the new writes from the lost ones by this id.
-    ///
-    /// To save space, only the last `LEADER_EPOCHS_MAX` leaders keep separate ids. The ranges of
-    /// all earlier leaders are merged.
+    /// Begins an epoch with a random id for a new leader, whose log entries start at `first_index`.
+    /// If more than `LEADER_EPOCHS_MAX` leaders then have an epoch of their own, folds the oldest.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // `self.0` records the index at which each Raft leader took over, so that other
-            // datacenters can detect writes that were lost at a change of leader. It stays empty
-            // until all servers support this, when `begin_tracking` adds the first element. Until
-            // then, there is nothing to record.
+            // Epochs are not recorded until all servers support them, when `begin_tracking` adds
+            // the first one.
             return;
         };
-        // Each election or restore starts a new section of the log with its own id, so that other
-        // datacenters can tell new writes from lost ones. `self.0` holds the first index of each
-        // section, and must stay sorted. A restore may have been applied since the new leader chose
-        // `first_index`. So do not let the leader's section begin before the newest existing one,
-        // `present`.
+        // The list of epochs must stay sorted, and a restore may have begun an epoch since the new
+        // leader chose `first_index`. So the leader's epoch begins no earlier than the present one.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -152,11 +132,8 @@ impl Epochs {
         }
     }
 
-    /// Returns the id and the first log index of each range of the log that a single Raft leader
-    /// wrote after an election, oldest first.
-    ///
-    /// Only the most recent leaders have a range of their own, because the ranges of earlier
-    /// leaders are merged to save space. Merged ranges are not returned.
+    /// Returns the start of each epoch that began with an election and has not been folded yet,
+    /// oldest first.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
@@ -169,19 +146,12 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Shortens this list, which has one element for each Raft leader's section of the log, with an
-    /// id that identifies the leader's writes to other datacenters.
-    ///
-    /// `oldest` is the oldest leader that still has an id of its own. Its section gets the id that
-    /// all older leaders since the last restore or recovery share. Their adjacent sections then
-    /// need only one element.
+    /// Folds the epoch that starts at `oldest`: gives it the id that the old epochs of its era
+    /// share, and joins it to the preceding epoch if that has the same id.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
-        // `self.0` holds an id and a first index for each Raft leader's section of the log. To keep
-        // the list short, old leaders all get the same id, as `oldest` just has. If the section
-        // before it has that id too, join the two by keeping only the earlier element.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

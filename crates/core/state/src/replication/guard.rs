@@ -214,9 +214,8 @@ impl CopiedPrefix<'_> {
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // The keys under `self.prefix` are replicated from another datacenter, and are read-only
-        // except for deleting leftover local keys. A recursive delete that matches no key removes
-        // no leftovers, so the exception does not apply. `rows.all` below would allow it.
+        // Replicated keys are read-only, except for deleting leftover local keys. A delete within
+        // the replicated prefix that matches no key removes no leftovers, so it is refused.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

@@ -34,9 +34,8 @@ impl EpochIndex {
     }
 }
 
-/// The bits of an epoch id that identify its `Era`, which is the period between two restores or
-/// recoveries of a cluster. Each election begins a new epoch within the era, and the high 32 bits
-/// tell those epochs apart.
+/// The bits of an epoch id that identify its `Era`. The high 32 bits tell the epochs of one era
+/// apart.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -49,9 +48,7 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// Returns the id that the old parts of this `Era` share. Each election begins a new part of
-    /// the log (an epoch) with an id of its own. To save space, the oldest epochs are later merged
-    /// under this one id.
+    /// Returns the reserved id under which the oldest epochs of this era are merged to save space.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
@@ -93,24 +90,20 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// A write is identified by its index and its epoch, the part of the log that one leader wrote.
-    /// To save space, the old epochs between two restores or recoveries are merged, and a write in
-    /// them is recognized by its index alone. That can be wrong if servers were restarted from old
-    /// disk images and reused the index. ADR 34 in `docs/adr` accepts this risk for such old
-    /// writes.
+    /// A write in a folded epoch is recognized by its era and index alone. That can be wrong if
+    /// servers were restarted from old disk images and reused the index. ADR 34 in `docs/adr`
+    /// accepts this risk for such old writes.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write is so old that, to save space, its id does not say which leader made it. It
-            // names only the era, the period between two restores or recoveries. Count the write as
-            // seen if this vector has reached its index anywhere in that era.
+            // The write's id no longer says which leader made it, but this vector may still list it
+            // under that leader's id. So any epoch of the era counts.
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Look up the write's own epoch (the part of the log that one leader wrote), because
-        // another leader may have lost the write and reused its index. Also look up `folded_epoch`,
-        // the id under which old epochs are stored together to save space.
+        // Another leader's epoch proves nothing, because that leader may have lost the write and
+        // reused its index. But the write's own epoch may have been folded in this vector.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
@@ -179,6 +172,7 @@ impl Lineage {
     }
 
     /// True if every write in `other` is included in at least one of the version vectors of `self`.
+    /// Scopes are not kept apart, so both lineages must already be limited to the same scope.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
         let mut unseen_by_self = other.epochs_beyond(self);
         unseen_by_self.next().is_none()
@@ -190,8 +184,8 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        // While token replication is off, only the vector for `Policies` advances. If it is ahead
-        // of the vector for `Access`, changes to tokens may be missing.
+        // The scope `Access` is `Policies` plus the tokens. While token replication is off, only
+        // the vector for `Policies` advances. If it is ahead, changes to tokens may be missing.
         let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
@@ -227,9 +221,8 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors. Each entry is for one leader's part of
-    /// the log (an epoch), but old epochs are later merged into a shared entry. An epoch's own
-    /// entry is redundant once the shared one has reached the same index.
+    /// Removes redundant entries from the version vectors. An epoch's own entry is redundant once
+    /// the shared entry for the old epochs of its era has reached the same index.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

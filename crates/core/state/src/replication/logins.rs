@@ -7,7 +7,6 @@
 //!
 //! A secondary that removes such a token records a conflict, which is a known difference from the
 //! primary. These conflicts are its queue of the revocations that the primary must still make.
-//! This needs `LEVEL_EXPIRY`, the log format that introduced these revocations among other rules.
 
 use std::sync::Arc;
 
@@ -26,6 +25,9 @@ use crate::table::Table;
 /// delivers it later.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
+/// The value of `RowVersion::branch` for a row that no datacenter has kept in a conflict.
+const NOT_DIVERGED: u64 = 0;
+
 /// True if the global token `token` was issued by an auth method of this datacenter. Deleting an
 /// auth method revokes only those tokens.
 ///
@@ -37,16 +39,15 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // This datacenter issued the token if it was created in one of our eras (periods of a log
-    // between restores or recoveries). But a secondary that was restored from the primary's backup
-    // also lists the primary's eras as its own. So exclude the era from which we are replicating,
-    // or tokens that the primary creates would count as issued here.
+    // A secondary that was restored from the primary's backup also lists the primary's eras as its
+    // own. Exclude the era from which we are replicating, or tokens that the primary creates would
+    // count as issued here.
     let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
     !is_in_current_era_of_primary(copies, created) && own_epochs.has_era(created.era())
 }
 
-/// True if this datacenter replicates ACL objects, and `write` belongs to the era of the primary's
-/// log that we are reading. An era is the period between two restores or recoveries.
+/// True if `write` belongs to the era of the primary's log from which this datacenter replicates
+/// ACL objects. False if it does not replicate them, or has no position in that log at present.
 fn is_in_current_era_of_primary(copies: &CopyTables, write: EpochIndex) -> bool {
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
@@ -138,7 +139,13 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
 /// True if the deletion of an auth method cannot be recorded yet, because the log format is older
 /// than `LEVEL_EXPIRY` or the replication tables are not initialized.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
-    writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
+    !supports_revocations(writer) || !writer.tables.copies.has_begun()
+}
+
+/// True once the cluster's log format has these revocations. They came with `LEVEL_EXPIRY`, which
+/// is named after another of its rules.
+fn supports_revocations(writer: &Writer<'_>) -> bool {
+    writer.tables.system.level >= LEVEL_EXPIRY
 }
 
 fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
@@ -162,7 +169,7 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
 /// revokes the token.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
-    if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
+    if !is_login || !supports_revocations(writer) {
         return;
     }
     let index = writer.index;
@@ -173,8 +180,8 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // Zero means that the row has not diverged: the operator has just resolved the conflict.
-        branch: 0,
+        // The operator has just resolved the conflict over this token.
+        branch: NOT_DIVERGED,
     };
     // `version` overrides the token's local indexes as the record of where it was created and last
     // changed. Storing the current index with it lets `with_version` notice a later local write.
@@ -189,7 +196,7 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
 /// A backup may lack that record. The tokens would then count as issued by this datacenter, and
 /// deleting a local auth method of the same name would wrongly revoke them.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
-    if writer.tables.system.level < LEVEL_EXPIRY {
+    if !supports_revocations(writer) {
         return;
     }
     let copies = Arc::make_mut(&mut writer.tables.copies);

@@ -69,12 +69,18 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
         purges: Vec::new(),
         history_off: Vec::new(),
     };
-    match (query.detail, progress) {
-        (CopyDetail::OwnToken, _) => add_own_token(view, permissions, &mut changes),
-        (CopyDetail::Position, _) | (_, Progress::UpToDate) => {}
-        (CopyDetail::Changes, Progress::Lacks(ids)) => add_rows(view, ids, &mut changes),
-        (CopyDetail::All, _) | (CopyDetail::Changes, Progress::Ahead | Progress::Unknown) => {
-            add_all(view, &query.scope, &mut changes);
+    match query.detail {
+        CopyDetail::OwnToken => add_own_token(view, permissions, &mut changes),
+        CopyDetail::Position => {}
+        CopyDetail::Changes => match progress {
+            Progress::UpToDate => {}
+            Progress::Lacks(ids) => add_rows(view, ids, &mut changes),
+            Progress::Ahead | Progress::Unknown => add_all(view, &query.scope, &mut changes),
+        },
+        CopyDetail::All => {
+            if has_news {
+                add_all(view, &query.scope, &mut changes);
+            }
         }
     }
 
@@ -144,10 +150,9 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
 /// Returns the index of the latest write to the rows of `family`. This datacenter tells others that
 /// its own writes reach up to this index.
 ///
-/// Writes are reported with the id of their epoch, the part of the log that one leader wrote. The
-/// last log entry is unsuitable, because it can be a new leader's empty first entry. That entry
-/// seems to belong to the previous epoch until the new id is recorded, so one index could be
-/// reported under two ids.
+/// The index of the last log entry would not do. That entry can be a new leader's empty first
+/// entry, which counts towards the old epoch until the new one is recorded. The same index would
+/// then be reported under two epoch ids.
 fn last_write_index(view: &View, family: RowFamily) -> Index {
     let tables = view.copies();
     let last_change = tables.lines.of(family).log.last;
@@ -217,28 +222,28 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
 }
 
 /// True if the asking datacenter needs a new position even though no row has changed, for example
-/// because an election has begun a new epoch. `since` is its current position.
+/// because an election has begun a new epoch. `asked` is its current position.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
     head: &SourceHead,
-    since: EpochIndex,
+    asked: EpochIndex,
 ) -> bool {
-    if since.epoch != head.position.epoch {
+    if asked.epoch != head.position.epoch {
         return true;
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // If `since` dropped out of the journal of recent changes, the asking datacenter would
+            // If `asked` dropped out of the journal of recent changes, the asking datacenter would
             // have to fetch all keys again. So send a newer position each time half of the journal
             // has been overwritten.
             let half_overwritten_at = view.journal().turned;
             // Each reply also names the upstream datacenters, so a change of the replication setup
             // needs a new reply too.
             let replication_changed_at = view.copies().reconciled_at;
-            half_overwritten_at.max(replication_changed_at) > since.index
+            half_overwritten_at.max(replication_changed_at) > asked.index
         }
-        _ => head.position.index > since.index,
+        _ => head.position.index > asked.index,
     }
 }
 
@@ -305,7 +310,7 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 ///
 /// For a KV prefix, the reply also says where old values were erased and where their history is
 /// turned off, because the asking datacenter must do the same. Partial replies do not need this
-/// information, because the first request after either change is answered with all rows.
+/// information: erasing values clears the journal, so the next request gets all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;

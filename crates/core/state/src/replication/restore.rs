@@ -47,15 +47,13 @@ pub(crate) fn restore(
         let unknown_origin_id = !restore_id;
         line.epochs.begin(unknown_origin_id, Index(0));
     }
+    // The backup's epochs end at `saved_at`, so the new epoch starts there, not at the restore.
     let first_index_after_backup = Index(saved_at.0 + 1);
     line.epochs.begin(restore_id, first_index_after_backup);
-    // Clear the list of recently changed rows, because it describes the state before the restore.
-    // Other datacenters then fetch all rows again.
+    // The list of recently changed rows describes the state before the restore. Start an empty one
+    // that is complete only from the restore on (`floor`), so that other datacenters fetch all rows
+    // again. The restore may have changed any row, so it is also our latest write (`last`).
     line.log = ChangeLog::default();
-    // Other datacenters fetch our list of recently changed rows, and rely on it being complete
-    // after the index `floor`. The list has just been emptied, so set `floor` to the index of the
-    // restore. The restore may have changed any row, so also report it to them as our latest write
-    // (`last`).
     line.log.floor = index;
     line.log.last = index;
 
@@ -102,9 +100,8 @@ pub(crate) fn restore(
     // step.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
-    // Announce the recent deletions of ACL tokens and of intentions once more, so that other
-    // datacenters still replicate them after the restore. Both can grant access, so a missed
-    // deletion would be a security risk. Intentions are stored in configuration entries.
+    // Tokens and intentions can both grant access, so a missed deletion would be a security risk.
+    // Intentions are stored in configuration entries.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),
         RowFamily::Entries => intentions::restore(writer, repeats_deletions),

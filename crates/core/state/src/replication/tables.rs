@@ -27,6 +27,10 @@ use crate::table::{Queue, Table};
 /// order to include the whole log.
 const END_OF_LOG: Index = Index(u64::MAX);
 
+/// The value of `RowVersion::branch` for a row that no datacenter has kept in a conflict. Keeping a
+/// row marks it with a random number instead, which later edits of the row inherit.
+const NOT_DIVERGED: u64 = 0;
+
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
     /// The bookkeeping that lets other datacenters replicate the writes made in this one.
@@ -71,7 +75,8 @@ pub struct CopyTables {
     pub(super) reconciled_at: Index,
 }
 
-/// This datacenter's epochs and recent changes, kept separately for each kind of row.
+/// One `Line` for each family of rows. A line describes this datacenter's own log to others,
+/// whereas a `Lineage` says which writes of any datacenter have been seen.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -279,7 +284,7 @@ impl CopyTables {
     /// then stay writable, so this returns `None`.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
-        self.is_source_recent(scope).then_some(stream)
+        self.source_runs_recent_version(scope).then_some(stream)
     }
 
     /// True if the source of the rows in `scope` is known to run a recent version of Tribune. There
@@ -288,7 +293,7 @@ impl CopyTables {
     /// - An operator has promoted a new primary, which older versions cannot do. This says nothing
     ///   about KV keys, because their source need not be the primary.
     /// - The source has sent a lineage, which older versions do not.
-    fn is_source_recent(&self, scope: &CopyScope) -> bool {
+    fn source_runs_recent_version(&self, scope: &CopyScope) -> bool {
         // A claim is the announcement that a datacenter has been promoted to primary.
         let was_any_promoted = self
             .ownership()
@@ -321,10 +326,8 @@ impl CopyTables {
     /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
     /// changes uses them to detect that a client agent has seen writes that were later lost.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // An epoch is a part of the log that begins with an election, a restore or a recovery.
-        // Keys, configuration entries and ACL objects each have a list of epochs, but only that of
-        // the keys is needed here. Configuration entries begin a new epoch whenever keys do, and
-        // ACL objects are not streamed to agents.
+        // The epochs of the keys are enough for the feed. Configuration entries begin a new epoch
+        // whenever keys do, and ACL objects are not streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -344,9 +347,7 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            // `branch` is zero unless a datacenter has kept its own content in a conflict, and has
-            // marked the row with a random number. Later edits of the row inherit that mark.
-            branch: 0,
+            branch: NOT_DIVERGED,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
             let was_recreated_here = row.create_index() > *copied_at;
@@ -381,10 +382,9 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // This datacenter replicated the deletion, and did not record which write made it.
-                // So the other datacenter is known to have seen the deletion only if it has seen
-                // every write to configuration entries that we have replicated (`source` lists what
-                // it has seen).
+                // The deletion was replicated, and its write was not recorded. So the source is
+                // known to have seen it only if the source has seen every write that we have
+                // replicated.
                 let replicated_writes = self.learned.within(&CopyScope::Entries);
                 !source.covers(&replicated_writes)
             }
@@ -400,7 +400,7 @@ impl CopyTables {
         self.revoked.has(id)
     }
 
-    /// Returns the tokens that were recently deleted in this datacenter, newest first.
+    /// Returns the global tokens that were recently deleted in this datacenter, newest first.
     pub fn revoked(&self) -> impl Iterator<Item = &RowId> {
         let start_of_log = Index(0);
         self.revoked.after(start_of_log).map(|(_, id)| id)

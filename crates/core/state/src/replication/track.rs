@@ -58,13 +58,7 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         let is_gone = find_row(writer.tables, &id).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
-            tables.versions.remove(&id);
-            // The row was just deleted. If it existed only in this datacenter, and not in the one
-            // that we replicate from, that difference was recorded as a conflict for the operator
-            // to resolve. The deletion has removed the difference, so remove the record too.
-            if tables.is_only_here(&id) {
-                tables.conflicts.remove(&id);
-            }
+            forget_deleted_row(tables, &id);
         }
         if !removes_expired {
             let deleted_at = is_gone.then_some(writer.index);
@@ -79,20 +73,25 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Starts to record which rows this datacenter changes, so that other datacenters can replicate
-/// them. Does nothing until all servers support that.
-///
-/// A cluster that loses writes reuses their indexes. So other datacenters identify a write by its
-/// index and by an epoch id, which changes with each election, restore or recovery. This function
-/// creates the first epoch, which covers all writes so far.
+/// Removes the records of a row that has just been deleted, whether locally or by replication.
+fn forget_deleted_row(tables: &mut CopyTables, id: &RowId) {
+    tables.versions.remove(id);
+    // A conflict may still say that the row exists here but not in the source datacenter. The
+    // deletion has resolved that conflict.
+    if tables.is_only_here(id) {
+        tables.conflicts.remove(id);
+    }
+}
+
+/// Creates the first epoch, which covers all writes so far, and starts the change logs, so that
+/// other datacenters can replicate from this one. Does nothing until all servers support that.
 fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
     }
-    // Other datacenters identify our writes by a random id for each range of the log (an epoch).
-    // Every server must pick the same id for the first range, so take it from the cluster id, which
-    // is random and already replicated.
+    // Every server must pick the same random id for the first epoch, so take it from the cluster
+    // id, which is random and already replicated.
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
         let line = Arc::make_mut(&mut writer.tables.copies)
@@ -143,20 +142,22 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
         (RowId::Acl(AclKind::Token, _), Some(index)) => {
             tables.revoked.add(id.clone(), index);
         }
+        // Either the token exists, or the row is not a token and so was not listed anyway.
         _ => tables.revoked.remove(id),
     }
 }
 
-/// Records a local change of a row for replication. Returns true if the caller must wake the
-/// blocking queries of the datacenters that replicate from this one.
+/// Records a local change of a row for replication. Call this after `note_revocation`, because a
+/// revoked token is logged differently.
 ///
-/// Waking them once per Raft entry is enough, so the result is true only for the first ACL object
-/// and the first configuration entry that a Raft entry changes. It is always false for KV keys,
-/// because a write to a key already wakes the queries that replicate it.
+/// Returns true if the caller must wake the datacenters that replicate from this one. That is
+/// needed once per Raft entry for ACL objects, and once for configuration entries. A write to a KV
+/// key already wakes the queries that replicate it.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();
     if let Some((_, stream)) = stream {
+        // The row no longer matches its source, so all rows must be compared again.
         stream.lose_cursor(index);
     }
 
@@ -166,23 +167,17 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
-    // One Raft entry can change many rows, but the datacenters that replicate from us need to be
-    // woken only once, for the first row. For each row, the code below sets either `log.floor` or
-    // `log.last` to `index`, the index of the Raft entry. So if neither has that value yet, this is
-    // the entry's first row.
+    // Each changed row sets either `log.floor` or `log.last` to `index`. If neither has that value
+    // yet, this is the first row that the Raft entry changes.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
-        // A row that we replicate from another datacenter was changed locally. `log` lists the
-        // recent changes to the rows that this datacenter owns, so this row does not belong in it.
-        // But a third datacenter that replicates from us must still see the change. `floor` is the
-        // index after which the list is complete. A datacenter whose last fetch was before `floor`
-        // cannot use the list, and fetches all rows instead.
+        // The change log lists only rows that this datacenter owns, but a third datacenter that
+        // replicates from us must still see this change. Raising `floor` marks the log as
+        // incomplete up to here, which makes that datacenter fetch all rows.
         log.floor = index;
     } else {
-        // Add the row to the list of recent changes, which other datacenters fetch. Normally, only
-        // rows that this datacenter owns are listed. A deleted token is listed even if another
-        // datacenter owns it, because a datacenter that missed the revocation would keep accepting
-        // the token.
+        // A deleted token is logged even if another datacenter owns it, because a datacenter that
+        // missed the revocation would keep accepting the token.
         log.add(id, index);
     }
     is_first_of_entry

@@ -7,6 +7,7 @@
 //! - A *plan* is a list of changes from the source. It is stored in *parts*, one per log entry.
 //! - A *lineage* holds version vectors, which say which writes a datacenter has seen: the last
 //!   index in each *epoch*, or stretch of one cluster's log.
+//! - A *line* holds our own epochs and log of changes for one kind of row, for others to fetch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -342,7 +343,7 @@ fn apply_changes<'a>(
     progress: Option<&CopyProgress>,
 ) {
     let index = writer.index;
-    let learned = progress.and_then(|progress| progress.learned.as_ref());
+    let source_lineage = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
         // While a plan is only partly applied, the rows match neither the old point in the source's
         // log nor the new one, so clear the cursor. The last part carries the new one in
@@ -361,11 +362,11 @@ fn apply_changes<'a>(
         change_row(writer, change);
     }
 
-    if *scope == CopyScope::Access && may_mark_acl_as_copy(writer, learned) {
+    if *scope == CopyScope::Access && may_mark_acl_as_copy(writer, source_lineage) {
         acl::mark_as_copy(writer);
     }
 
-    let has_lineage_changed = merge_lineage(writer, learned);
+    let has_lineage_changed = merge_lineage(writer, source_lineage);
 
     // A third datacenter may in turn replicate from us. Our list of recent changes to ACL objects
     // and configuration entries omits replicated writes, so that datacenter must fetch all those
@@ -405,20 +406,21 @@ fn require_full_fetch(writer: &mut Writer<'_>, family: RowFamily) {
 /// True if this datacenter may mark its ACL tables as a replica of the primary's. Among other
 /// effects, that mark (`has_acl_copies`) disables ACL bootstrapping here.
 ///
-/// `learned` holds the primary's version vectors. It is `None` before a plan's last part, and if
+/// `source_lineage` is what the primary has seen. It is `None` before a plan's last part, and if
 /// the primary shares no history with this datacenter. In both cases the local tables are not a
 /// complete replica.
-fn may_mark_acl_as_copy(writer: &Writer<'_>, learned: Option<&Lineage>) -> bool {
-    let Some(learned) = learned else {
+fn may_mark_acl_as_copy(writer: &Writer<'_>, source_lineage: Option<&Lineage>) -> bool {
+    let Some(source_lineage) = source_lineage else {
         return false;
     };
-    // `learned` lists the primary's writes that this datacenter has seen. While it is empty, do not
-    // mark the ACL tables as a replica. Older versions of Tribune leave a marked replica with an
-    // empty list, so that state is read as "all ACL objects here came from the primary". Objects
-    // that were created here would then pass for replicas.
-    //
-    // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
-    !learned.is_empty() || writer.tables.system.level < LEVEL_DELETIONS
+    // Older versions of Tribune leave ACL tables that are marked as a replica but have an empty
+    // lineage. That state is read as "all ACL objects here came from the primary". Do not create it
+    // anew, or objects that were created here would pass for replicas.
+    if source_lineage.is_empty() {
+        // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
+        return writer.tables.system.level < LEVEL_DELETIONS;
+    }
+    true
 }
 
 /// Stores a token that was fetched from the primary datacenter. Returns false, and stores nothing,

@@ -166,7 +166,7 @@ struct StateBefore {
     catalog: Option<catalog::CatalogTables>,
     /// A clone of all tables from before the command, used to find the changes to configuration
     /// entries and CA roots. `None` for the kinds of command that do not write those.
-    mesh: Option<Box<Tables>>,
+    all_tables: Option<Box<Tables>>,
 }
 
 /// Why a snapshot could not be loaded.
@@ -213,7 +213,7 @@ impl Store {
         );
         StateBefore {
             catalog: (!is_kv).then(|| self.tables.catalog.clone()),
-            mesh: may_change_mesh.then(|| Box::new(self.tables.clone())),
+            all_tables: may_change_mesh.then(|| Box::new(self.tables.clone())),
         }
     }
 
@@ -227,7 +227,7 @@ impl Store {
     ) {
         let StateBefore {
             catalog: catalog_before,
-            mesh: tables_before,
+            all_tables: tables_before,
         } = before;
         let is_kv = matches!(entry.command, Command::Kv(_));
         if !is_kv {
@@ -270,8 +270,8 @@ impl Store {
         kv_floor_before: Index,
         applied: &mut AppliedEntry,
     ) {
-        // The journal could still reveal erased KV values, so clear it too. Wake its subscribers,
-        // because they cannot continue from a cleared journal.
+        // The journal could still reveal erased KV values, so clear it too. Its subscribers cannot
+        // continue from a cleared journal, so wake them all with `JournalTurned`.
         if matches!(command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
@@ -321,6 +321,7 @@ impl Store {
         }
 
         let mut writer = Writer::new(&mut self.tables, index);
+        // A push may amend the authorship, under which the KV history then records its changes.
         let mut authorship = Authorship::from(&entry.stamp);
         let mut run_entry =
             |writer: &mut Writer<'_>| run_command(writer, &entry.command, answers, &mut authorship);
@@ -330,16 +331,17 @@ impl Store {
         };
 
         replication::track(&mut writer, &entry.command, &outcome);
-        let has_history = writer.tables.history.has_begun();
+        let had_history_before_entry = writer.tables.history.has_begun();
         record_history(&mut writer, &entry.command, authorship);
-        if has_history {
+        if had_history_before_entry {
             // Discard the buffered parts of each bulk KV write whose sender has gone silent.
             push::drop_abandoned(writer.tables);
         }
         let Writer { events, keys, .. } = writer;
         // Record the lock delays that this entry has started. Older versions of Tribune do not keep
         // them in the replicated state, so this waits for the log format `LEVEL_SAFETY`.
-        if self.tables.has_safety_rules() {
+        let replicates_lock_delays = self.tables.has_safety_rules();
+        if replicates_lock_delays {
             self.tables
                 .sessions
                 .lock_delays
@@ -481,8 +483,10 @@ fn explain_session_end(mut authorship: Authorship) -> Authorship {
     authorship
 }
 
-/// Records the keys that a log entry changed in the KV history, which stores old values. Recording
-/// starts once the cluster's format version (`level`) reaches `LEVEL_HISTORY`.
+/// Records the keys that a log entry changed in the KV history, which stores old values.
+///
+/// If there is no history yet, this instead begins an empty one, once the cluster's format version
+/// (`level`) has reached `LEVEL_HISTORY`.
 fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Authorship) {
     let Writer {
         tables,

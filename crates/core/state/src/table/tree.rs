@@ -91,7 +91,8 @@ impl<T> Tree<T> {
         let mut node = &self.root;
         loop {
             let found = search(node.items(), key);
-            let Some([child, siblings @ ..]) = node.children().get(child_at(found)..) else {
+            let remaining_children = node.children().get(child_at(found)..);
+            let Some([child, siblings @ ..]) = remaining_children else {
                 // The node has no children, so it is the leaf in which the iteration starts.
                 let at = count_smaller(found);
                 return Iter {
@@ -292,8 +293,9 @@ impl<T: Clone> Branch<T> {
         let at = child_at(found);
         let child = self.children.get_mut(at)?;
         let old = change(child);
-        // The child's first item can have changed only if the inserted or removed item is in
-        // `self.firsts` (`Ok`), or sorts before all items there (`Err(0)`).
+        // `self.firsts` holds the first item of each child, and `found` is the result of a binary
+        // search there for the inserted or removed item. The child's first item can have changed
+        // only if the search found the item (`Ok`), or if it sorts before all (`Err(0)`).
         let may_have_new_first = matches!(found, Ok(_) | Err(0));
         if child.items().len() > NODE_ITEMS_MAX {
             self.regroup(at..at + 1);

@@ -445,6 +445,7 @@ impl DiskState {
         }
         match self.faults.planned {
             Some(Fault::IgnoredSyncs) => {}
+            // The count stays at zero, so later syncs fail too while the fault remains planned.
             Some(Fault::SyncFailure { calls: 0 }) => {
                 self.file_mut(name)?.lose_changes();
                 return Err(DiskError::SyncFailed {

@@ -213,6 +213,7 @@ pub(crate) fn remove_before(disk: &mut dyn Disk, index: u64) -> Result<(), DiskE
 
     verify(disk, &newest.file).map_err(|error| match error {
         SnapshotError::Disk(error) => error,
+        // This function can return only disk errors, so report damage as a failed check.
         damage => DiskError::Io {
             call: "check",
             name: newest.file.clone(),
@@ -320,6 +321,7 @@ impl SnapshotReader {
         else {
             return Err(self.corrupt_head("its header is invalid"));
         };
+        // A newer version gets an error of its own. An older one counts as damage, below.
         if version > SNAPSHOT_VERSION {
             return Err(SnapshotError::NewerVersion {
                 file: self.file.clone(),

@@ -163,8 +163,8 @@ fn regex_capturing(template: &str, wanted: &str) -> String {
     regex
 }
 
-/// Expands environment variables in the URL of a metrics sink, which may be `$NAME` or contain
-/// `${HOST_IP}`.
+/// Expands environment variables in the URL of a metrics sink. A URL that starts with `$` is read
+/// as a whole as `$NAME`. In other URLs, `${HOST_IP}` is replaced.
 fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     match url.strip_prefix('$') {
         // The setting has the form `$NAME`. Use that environment variable only if it contains a

@@ -206,6 +206,7 @@ fn embed_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpo
 fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
     let limit = |given: Option<i64>| {
         let non_negative = u64::try_from(given?).ok()?;
+        // `count` returns `None` for zero.
         count(non_negative)
     };
     let thresholds = message!(Thresholds {

@@ -27,6 +27,9 @@ use crate::snapshot::{INBOUND, Resource, Snapshot};
 const HTTP_RBAC: &str = "envoy.filters.http.rbac";
 /// The start of the name of a listener that exposes one HTTP path outside the mesh.
 const EXPOSED: &str = "exposed_path_";
+
+/// The empty prefix, which matches the name of every listener.
+const ALL_LISTENERS: &str = "";
 /// How often a TCP proxy tries to connect. One attempt is not enough, because the chosen instance
 /// may have died a moment ago.
 const CONNECT_ATTEMPTS: u32 = 3;
@@ -475,9 +478,11 @@ fn filter(name: &str, typed_config: Any) -> Filter {
 }
 
 /// Returns true if the listener tells its sites apart by their TLS server name (SNI), as that of a
-/// terminating gateway does. This is also true for a listener without sites.
+/// terminating gateway does. The listener's role does not show this, because it is `Inbound` for
+/// sidecars too.
 ///
-/// The listener's role does not show this, because it is `Inbound` for sidecars too.
+/// The result is also true for a listener without sites. That one gets the label "default" and an
+/// empty default chain.
 fn selects_site_by_sni(listener: &Listener) -> bool {
     listener
         .sites
@@ -489,8 +494,9 @@ fn selects_site_by_sni(listener: &Listener) -> bool {
 /// them. The agent sends a partial plan if it is short of memory or the proxy's ACL token is
 /// revoked, so other listeners that are missing from it may still be wanted.
 ///
-/// The prefix of inbound listeners is always included. Otherwise, an inbound listener could stay
-/// open on an old port, and would never receive new intentions that deny a caller.
+/// The prefix of a sidecar's inbound listeners is always included. Otherwise, such a listener could
+/// stay open on an old port, and would never receive new intentions that deny a caller. A
+/// terminating gateway's prefix, "default:", is included only if the plan has such a listener.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
@@ -509,8 +515,7 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
 /// includes an ingress gateway whose ACL token was revoked, because its `plan` is empty.
 fn prefix_to_close_when_draining(plan: &Plan) -> String {
     if plan.identities.is_empty() {
-        // The empty prefix matches the name of every listener.
-        String::new()
+        ALL_LISTENERS.to_owned()
     } else {
         EXPOSED.to_owned()
     }
@@ -552,6 +557,8 @@ fn stat_prefix(listener: &Listener, site: &Site) -> String {
             let (_, port) = split_address(&listener.address);
             format!("ingress_upstream_{port}")
         }
+        // A terminating gateway's listener has the role `Inbound`, but like an upstream listener it
+        // forwards to another service.
         role if role == Role::Upstream || selects_site_by_sni(listener) => {
             format!("upstream.{service}.default.default.{datacenter}")
         }

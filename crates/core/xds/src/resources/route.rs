@@ -277,7 +277,8 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
         Some(HashField::Cookie) => {
             let cookie = policy.cookie.clone().unwrap_or_default();
             // Envoy creates a session cookie if the TTL is present and zero.
-            let ttl = duration(cookie.ttl.0).or(cookie.session.then(Default::default));
+            let zero_if_session_cookie = cookie.session.then(Default::default);
+            let ttl = duration(cookie.ttl.0).or(zero_if_session_cookie);
             built.cookie = Some(message!(HashCookie {
                 name,
                 ttl,

@@ -259,8 +259,8 @@ impl Session {
         }
     }
 
-    /// If the client has just rejected a resource that has a simpler substitute
-    /// (`Resource::fallback`), returns a response with that substitute.
+    /// If the client has just rejected a resource that has a simpler fallback
+    /// (`Resource::fallback`), returns a response with that fallback.
     ///
     /// The original resource stays marked as rejected. The operator therefore still sees the error,
     /// and `retry_rejected` later sends the original again, in case the cause was temporary.
@@ -307,13 +307,7 @@ impl Session {
         // they are empty. But an empty list must not stand in for resources that are held back.
         let must_answer_first = is_first && is_all_sendable;
         let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
-        // In the state-of-the-world protocol, a response would delete the resources that a partial
-        // snapshot lacks.
-        let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
-        // Hold back the first response while the snapshot is loading, so that the client does not
-        // start with an empty configuration.
-        let is_too_early = is_first && snapshot.is_loading;
-        if !has_news || would_delete || is_too_early {
+        if !has_news || self.must_wait_for_snapshot(kind, is_first, snapshot) {
             return None;
         }
 
@@ -341,6 +335,23 @@ impl Session {
             resources: resources.into_iter().collect(),
             removed,
         })
+    }
+
+    /// Returns true if `snapshot` is too incomplete for a response of this type. `is_first` is true
+    /// for the first list of listeners or clusters.
+    fn must_wait_for_snapshot(
+        &self,
+        kind: ResourceType,
+        is_first: bool,
+        snapshot: &Snapshot,
+    ) -> bool {
+        // In the state-of-the-world protocol, a response would delete the resources that a partial
+        // snapshot lacks.
+        let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
+        // Hold back the first response while the snapshot is loading, so that the client does not
+        // start with an empty configuration.
+        let is_too_early = is_first && snapshot.is_loading;
+        would_delete || is_too_early
     }
 
     /// Returns true if the next response of this type may remove resources at all.
@@ -391,9 +402,8 @@ impl Session {
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // Before a gRPC client gets new routes, it may need a preview: its current route table
-            // plus dummy routes that make it load the new clusters. A preview can be built only if
-            // this stream has already sent a version of the route table.
+            // Only some gRPC clients need a preview of new routes (`needs_preview`). A preview can
+            // be built only if this stream has already sent a version of the route table.
             let has_sent_before = subscription.last_sent(name).is_some();
             let may_skip_preview = !has_sent_before || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
@@ -419,9 +429,9 @@ impl Session {
         }
     }
 
-    /// Adds substitutes to `due` for deleted resources that the client still needs, unless it
-    /// already has them. For example, Envoy accepts no cluster updates while it waits for the
-    /// endpoints of a deleted cluster, so it is sent an empty list of endpoints.
+    /// Adds stand-ins to `due` for deleted resources that the client still needs, unless it already
+    /// has them. For example, Envoy accepts no cluster updates while it waits for the endpoints of
+    /// a deleted cluster, so it is sent an empty list of endpoints.
     fn add_stand_ins(
         &self,
         kind: ResourceType,
@@ -517,8 +527,9 @@ impl Session {
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        self.has_answered(Endpoints, cluster)
-            && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version))
+        let awaits_real_list =
+            placeholder.is_some_and(|placeholder| current_version != Some(&placeholder.version));
+        self.has_answered(Endpoints, cluster) && !awaits_real_list
     }
 
     /// Returns true if the client has accepted or rejected the resource with this type and name.
