@@ -85,13 +85,10 @@ impl<'a> Groups<'a> {
         // expression with few groups, because `Groups::new` has already extracted those.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
-            // The memory that a match needs grows with the number of capture groups. So
-            // `source_for` rewrites the regular expression to capture only a few groups, including
-            // the requested one.
-            //
-            // The rewritten expression can compile to a larger program, because an alternation
-            // (`a|b`) without captures is compiled differently. The original has already passed the
-            // size limit, so allow a generous margin here.
+            // `source_for` rewrites the regular expression to capture only this batch. The result
+            // can compile to a larger program, because an alternation (`a|b`) without captures is
+            // compiled differently. The original has already passed the size limit, so allow a
+            // generous margin.
             let regex = compile(&self.source_for(batch), 3 * FILTER_REGEX_BYTES_MAX);
             let regex = regex.map_err(|error| to_filter_error(&self.source, &error))?;
             self.batches.insert(batch, captures(&regex, self.text));
