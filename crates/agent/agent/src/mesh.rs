@@ -1,8 +1,11 @@
 //! The agent's own work for the mesh: the settings of its server, and the sidecars that it runs.
 //!
 //! Each sidecar is two tasks: the proxy itself, and one that subscribes to the proxy's
-//! configuration (its plan) and forwards the updates. Plans count against a memory budget. If a
-//! plan does not fit, the proxy gets only its intentions, the rules for who may call the service.
+//! configuration (its plan) and forwards the updates.
+//!
+//! Plans count against a memory budget. If a plan does not fit, the proxy gets only its intentions,
+//! the rules for who may call the service, and is then *behind*. Once the whole plan fits, the
+//! sidecar catches up by subscribing again, which resends everything.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,6 +45,9 @@ const SCAN_PAUSE: Duration = Duration::from_millis(100);
 const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping agent waits for its sidecars to finish their requests.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+/// The version of a plan that was reduced to its intentions. With its real version, the proxy would
+/// report that it has applied the whole plan.
+const NO_PLAN_VERSION: u64 = 0;
 
 pub fn server_state(config: &RuntimeConfig) -> MeshState {
     let RuntimeConfig {
@@ -91,7 +97,7 @@ pub async fn announce_envoy(api: Arc<Api>) {
 /// Runs a proxy for each sidecar of the agent, with the token of its registration.
 pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let mut changes = local.changed();
-    let mut tokens = api.security.access.tokens.subscribe();
+    let mut agent_tokens = api.security.access.tokens.subscribe();
     let mut running = HashMap::<String, Sidecar>::new();
     let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
@@ -112,7 +118,7 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
         sleep(SCAN_PAUSE).await;
         tokio::select! {
             Ok(()) = changes.changed() => {}
-            Ok(()) = tokens.changed() => {}
+            Ok(()) = agent_tokens.changed() => {}
             Some(_) = proxies.join_next() => {}
             // Also poll, because `changes` does not fire when a service is registered again with
             // only its token changed.
@@ -182,8 +188,9 @@ async fn forward_updates(
     token: CurrentToken,
     sender: &mpsc::Sender<Update>,
 ) {
-    // The last error that the proxy has been told about. The same one is not sent twice in a row.
-    let mut reported_error = None;
+    // The proxy is not told the same error twice in a row, even if a subscription has succeeded in
+    // between.
+    let mut last_reported_error = None;
     let mut has_subscribed = false;
     let Some(mut sidecar_memory) = SidecarMemory::empty() else {
         return;
@@ -191,8 +198,8 @@ async fn forward_updates(
     loop {
         let request = ProxyRequest {
             caller: token(),
-            // `token` is a function that returns the sidecar's current ACL token. The subscription
-            // calls it periodically, and authorizes the proxy afresh if the token has changed.
+            // The subscription calls this function periodically, and authorizes the proxy afresh if
+            // the sidecar's ACL token has changed.
             next_caller: Some(token.clone()),
             // After its first subscription, the proxy may be handling traffic.
             is_running: has_subscribed,
@@ -204,10 +211,10 @@ async fn forward_updates(
                 forward_subscription(&api, updates, &mut sidecar_memory, sender).await;
             }
             Err(ControlError::UnknownProxy(_)) => return,
-            Err(error) if reported_error.as_ref() == Some(&error) => {}
+            Err(error) if last_reported_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 let problem = Update::Problem(error.to_string());
-                reported_error = Some(error);
+                last_reported_error = Some(error);
                 let _ = sender.send(problem).await;
             }
         }
@@ -225,7 +232,8 @@ async fn forward_subscription(
     sender: &mpsc::Sender<Update>,
 ) {
     loop {
-        if sidecar_memory.try_catch_up() == CatchUp::Reserved {
+        let must_resubscribe = sidecar_memory.reserve_for_catch_up();
+        if must_resubscribe {
             return;
         }
         let mut update = match timeout(POLL_INTERVAL, updates.recv()).await {
@@ -251,20 +259,13 @@ async fn forward_subscription(
 /// listener.
 struct SidecarMemory {
     reservation: Reservation,
-    /// The bytes reserved for the proxy's current routes and listeners. An update that contains
-    /// only intentions leaves these in place, so their memory must stay reserved.
-    route_bytes: usize,
+    /// The bytes reserved for the regular expressions of the proxy's current routes, and for the
+    /// threads of its listeners. An update of only the intentions leaves routes and listeners in
+    /// place, so their memory must stay reserved.
+    routing_bytes: usize,
     /// Set while the proxy is behind, because it has missed a plan that exceeded the memory budget.
     /// It holds the bytes that the latest full plan needs.
     catch_up_bytes: Option<usize>,
-}
-
-/// The result of trying to reserve the memory for a plan that a proxy has missed.
-#[derive(PartialEq, Eq)]
-enum CatchUp {
-    NothingMissed,
-    StillTooLarge,
-    Reserved,
 }
 
 impl SidecarMemory {
@@ -272,7 +273,7 @@ impl SidecarMemory {
     fn empty() -> Option<SidecarMemory> {
         Some(SidecarMemory {
             reservation: memory::reserve(Holder::Proxy, 0).ok()?,
-            route_bytes: 0,
+            routing_bytes: 0,
             catch_up_bytes: None,
         })
     }
@@ -290,20 +291,19 @@ impl SidecarMemory {
         }
 
         let thread_bytes = plan.listeners.len() * tribune_os::machine::allowance::thread_bytes();
-        let route_bytes = route_regex_bytes(plan) + thread_bytes;
-        let plan_bytes = route_bytes + intention_bytes;
+        let routing_bytes = route_regex_bytes(plan) + thread_bytes;
+        let plan_bytes = routing_bytes + intention_bytes;
         if let Err(error) = self.reservation.resize(plan_bytes) {
             self.catch_up_bytes = Some(plan_bytes);
             plan.make_partial();
-            // Clear `version`, or the proxy would report that it has applied the whole plan.
-            plan.version = 0;
+            plan.version = NO_PLAN_VERSION;
             self.fit_intentions(plan, intention_bytes);
             return Err(error);
         }
 
-        self.route_bytes = route_bytes;
-        // A proxy that has missed part of an earlier plan is still behind, even though this plan
-        // fits. Only a new subscription resends what it has missed.
+        self.routing_bytes = routing_bytes;
+        // A proxy that is behind stays so, even though this plan fits: the subscription does not
+        // repeat the parts of an earlier plan that were dropped. Only a new one does.
         if self.catch_up_bytes.is_some() {
             self.catch_up_bytes = Some(plan_bytes);
         }
@@ -314,28 +314,29 @@ impl SidecarMemory {
     /// they may exceed the memory budget by a quarter. If even that is not enough, this makes
     /// `plan` deny all callers, which is safer than keeping outdated intentions.
     fn fit_intentions(&mut self, plan: &mut Plan, intention_bytes: usize) {
+        // Unlike `resize`, `overdraw` changes the reservation even if the new size does not fit.
         let intentions_fit = self
             .reservation
-            .overdraw(self.route_bytes + intention_bytes);
+            .overdraw(self.routing_bytes + intention_bytes);
         // Denying all callers helps only if the intentions take up memory.
         if !intentions_fit && intention_bytes > 0 {
             plan.deny_for_lack_of_memory();
-            // `overdraw` applies the size even if it does not fit, so give the intentions' part
-            // back.
-            _ = self.reservation.overdraw(self.route_bytes);
+            // Give back the part of the reservation that was for the intentions.
+            _ = self.reservation.overdraw(self.routing_bytes);
         }
     }
 
-    /// Tries again to reserve the memory for a proxy's plan that exceeded the memory budget.
-    fn try_catch_up(&mut self) -> CatchUp {
+    /// Returns true if the proxy is behind, and the memory for its whole plan has now been
+    /// reserved. The caller must then subscribe again, to get the plan resent.
+    fn reserve_for_catch_up(&mut self) -> bool {
         let Some(bytes) = self.catch_up_bytes else {
-            return CatchUp::NothingMissed;
+            return false;
         };
-        if self.reservation.resize(bytes).is_err() {
-            return CatchUp::StillTooLarge;
+        let plan_fits = self.reservation.resize(bytes).is_ok();
+        if plan_fits {
+            self.catch_up_bytes = None;
         }
-        self.catch_up_bytes = None;
-        CatchUp::Reserved
+        plan_fits
     }
 }
 

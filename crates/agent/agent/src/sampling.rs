@@ -33,11 +33,12 @@ pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) 
 
 /// Records the write rate, the commit time, the elections and the disk usage in each interval.
 async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<PathBuf>) {
+    const NO_BASELINE: u64 = 0;
     let mut intervals = registry.intervals();
     let mut disk_gauge = None;
     // Each sample records how many writes and elections there have been since the previous sample.
     let mut previous_term = server.status().term;
-    let mut previous_applied = 0;
+    let mut previous_applied = NO_BASELINE;
     let mut previous_sample_at = Instant::now();
     while intervals.changed().await.is_ok() {
         let path = data_dir.clone();
@@ -51,10 +52,8 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
         }
         let status = server.status();
         let commits = registry.last_interval("raft.commitTime");
-        // Writes and elections are counted relative to the previous sample. `previous_applied`
-        // stays 0 until such a sample has been recorded at the end of this loop, and until then
-        // both counts are reported as 0.
-        let has_baseline = previous_applied > 0;
+        // Without an earlier sample to compare with, writes and elections are reported as 0.
+        let has_baseline = previous_applied != NO_BASELINE;
         let mut writes = 0;
         let mut elections = 0;
         if has_baseline {
@@ -70,10 +69,8 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
             has_leader: status.leader.is_some(),
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
-        // Remember the current term and log position, so that the next sample can count the
-        // elections and writes since now. After a start, do this for the first time only once a
-        // leader is known. Until then, the server may still be replaying old log entries, which
-        // must not count as new writes.
+        // Take the first baseline only once a leader is known. Until then, the server may still be
+        // replaying old log entries, which must not count as new writes.
         if has_baseline || status.leader.is_some() {
             previous_term = status.term;
             previous_applied = status.applied;

@@ -123,8 +123,9 @@ fn read_rows(
             }
             visit(row)
         });
-        let visited = decoded.map_err(invalid)?;
-        visited?;
+        // The outer error is the decoder's, and the inner one comes from `visit`.
+        let visit_result = decoded.map_err(invalid)?;
+        visit_result?;
         let length = part.len();
         state.consume(length);
     }

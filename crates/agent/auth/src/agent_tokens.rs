@@ -185,8 +185,9 @@ impl AgentAccess {
         Ok(())
     }
 
-    /// Chooses each of the agent's tokens from `secrets`. The node's own token is the fallback for
-    /// a client agent's `agent` token, and for DNS if neither `dns` nor `default` is set.
+    /// Chooses each of the agent's tokens from `secrets`. `node_token`, which the agent generates
+    /// for itself if `auto_encrypt.token` is set, is the fallback for a client agent's `agent`
+    /// token, and for DNS if neither `dns` nor `default` is set.
     fn effective_tokens(&self, secrets: &SecretsBySource) -> AgentTokens {
         let SecretsBySource {
             from_config,

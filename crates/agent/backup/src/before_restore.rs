@@ -50,10 +50,9 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
         let mut last_id = None;
         let mut last_outcome = CallOutcome::Pending;
         while let Some((id, server, reply)) = requests.recv().await {
-            // Before a restore, this server backs up the current data, so that the operator can
-            // undo the restore. The agent that runs the restore polls this server with the same
-            // `id` until it gets the outcome. Save a backup only for the first poll, and give later
-            // polls the same outcome.
+            // The agent that runs the restore polls this server with the same `id` until it gets
+            // the outcome. Save a backup only for the first poll, and give later polls the same
+            // outcome.
             if last_id != Some(id) {
                 last_id = Some(id);
                 destination::prepare(&settings).await;

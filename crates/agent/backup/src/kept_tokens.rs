@@ -49,9 +49,10 @@ pub(crate) async fn keep(
         tables => tables?,
     };
     // A secondary datacenter need not keep the global tokens that replication brings back from the
-    // primary. But replication stops if the restored ACL data comes from an unrelated cluster.
-    let is_same_cluster = current.origin() == restored.origin();
-    let primary = if is_same_cluster {
+    // primary. But replication stops if the backup's ACL data was first created by another cluster
+    // than the current data, which `origin` tells.
+    let has_same_origin = current.origin() == restored.origin();
+    let primary = if has_same_origin {
         find_primary(cluster, caller).await
     } else {
         None
@@ -79,19 +80,13 @@ pub(crate) async fn keep(
             &mut usage.of_agents,
         )
         .await?;
-        // Agents are not the only users of tokens: other datacenters use tokens to replicate from
-        // this one. Fetch the leader's list of all tokens in use, which includes those.
-        match cluster.signal(Signal::Tokens, caller.clone()).await {
-            Ok(SignalOutcome::Tokens(tokens)) => usage.of_agents.extend(tokens),
-            // An older server does not know this request.
-            Ok(_) | Err(ClusterError::UnknownRequest) => {}
-            Err(error) => return Err(error),
-        }
+        add_tokens_known_to_leader(cluster, caller, &mut usage.of_agents).await?;
         // A new token may have been created and put to use during the wait for the agents' reports.
         current = read_tables(cluster, caller).await?;
         usage.copied = copied_ids(&current);
     }
 
+    // The agents' reports may have cleared some tokens, so assess the risk again.
     let may_lose_used_tokens = endangers_tokens(&current, restored, &usage);
     let mut changes = keep_needed(&current, (restored, saved_at), &usage);
     if may_lose_used_tokens {
@@ -105,10 +100,28 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
+/// Adds the fingerprints of all tokens that the leader knows to be in use. Besides those of agents,
+/// they include the tokens with which other datacenters replicate from this one.
+async fn add_tokens_known_to_leader(
+    cluster: &dyn Cluster,
+    caller: &Caller,
+    in_use: &mut BTreeSet<u64>,
+) -> Result<(), ClusterError> {
+    match cluster.signal(Signal::Tokens, caller.clone()).await {
+        Ok(SignalOutcome::Tokens(tokens)) => in_use.extend(tokens),
+        // An older server does not know this request.
+        Ok(_) | Err(ClusterError::UnknownRequest) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
 /// Returns true if the restore would remove or weaken an ACL token that no agent has reported. Such
 /// a token could belong to an agent that did not answer.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
-    // Tokens that are copied from the primary datacenter are safe: replication brings them back.
+    // `at_risk` includes the tokens that are copied from the primary datacenter. Leave them out
+    // here, because replication brings them back. `usage.copied` lists them by accessor id, so each
+    // id must be converted to a fingerprint.
     let mut tokens_still_at_risk = at_risk(current, restored, usage);
     let copied = usage
         .copied
@@ -173,8 +186,8 @@ enum Unreported {
     Unknown,
 }
 
-/// Asks all agents which ACL tokens they use, and adds the hashes of those tokens to `reported`.
-/// Stops when all `wanted` hashes are there, all agents have answered, or the time is up.
+/// Asks all agents which ACL tokens they use, and adds their fingerprints to `reported`.
+/// Stops when all `wanted` ones are there, all agents have answered, or the time is up.
 async fn await_reports(
     cluster: &dyn Cluster,
     access: &AgentAccess,

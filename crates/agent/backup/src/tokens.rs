@@ -82,9 +82,10 @@ pub async fn report(
 /// `UnknownRequest`. That error comes from a server with an older version of Tribune, and lasts
 /// until the server is upgraded.
 fn retry_pause(error: &ClusterError, failing_for: Duration) -> Duration {
+    const OLD_SERVER_QUICK_RETRY_TIME: Duration = RETRY_INTERVAL;
     let is_old_server = *error == ClusterError::UnknownRequest;
     let quick_retry_time = if is_old_server {
-        RETRY_INTERVAL
+        OLD_SERVER_QUICK_RETRY_TIME
     } else {
         RECOVERY_TIME
     };

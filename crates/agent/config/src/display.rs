@@ -115,6 +115,7 @@ fn without_login(text: &str) -> Option<String> {
         word.rsplit_once('@')
             .is_some_and(|(login, _)| login.contains(':'))
     };
+    // In a text such as `user:secret@host http://other`, a password precedes the first `://`.
     if through_scheme.split_whitespace().any(has_password) {
         return Some(replace_login(text, &format!("{HIDDEN}@")).into_owned());
     }

@@ -232,7 +232,7 @@ impl Sources<'_> {
     /// `-hcl` flag.
     fn read_text(&mut self, name: &str, text: &str, format: Format) {
         let parsed = match format {
-            // An empty file has no settings, in either language.
+            // An empty file has no settings. Empty text is not valid JSON, so it is parsed as HCL.
             Format::Json if !text.trim().is_empty() => json::parse(text),
             Format::Json | Format::Hcl => hcl::parse(text),
         };

@@ -75,9 +75,8 @@ pub fn count_reply(
     let transfer = Arc::new(Transfer::of(address));
     let mut reservation = budget.reservation(&transfer);
     if reply.is_of_write {
-        // Replies share a memory budget, and a reply that does not fit is normally replaced by an
-        // error. But this call may already have written data, and an error would make the client
-        // repeat the write. So reserve the reply's memory even if that exceeds the budget.
+        // `server_is_done` reserves the memory even if that exceeds the budget. This call may
+        // already have written data, and an error would make the client repeat the write.
         reservation.server_is_done(bytes);
     } else {
         grow(&mut reservation, bytes)?;

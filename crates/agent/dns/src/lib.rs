@@ -169,6 +169,7 @@ fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> 
         return false;
     }
     let is_up_to_date = source.outdated.is_none();
+    // The cached answers use compression pointers.
     limits.compresses && is_up_to_date
 }
 

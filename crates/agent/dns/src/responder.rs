@@ -47,6 +47,9 @@ const WAITING_REQUESTS_MAX: usize = 512;
 const NO_EVICTION_DELAY: Duration = Duration::ZERO;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a request may wait for optional data, which only adds the addresses of SRV targets to a
+/// usable answer. It is as long as a request to all datacenters waits for the slowest one.
+const OPTIONAL_ASK_TIME_MAX: Duration = ALL_WAIT_MAX;
 
 /// Answers DNS requests. All DNS listeners of an agent share its state and its limits.
 #[derive(Clone)]
@@ -102,10 +105,10 @@ impl Responder {
     pub fn source(&self) -> Source {
         let contact = self.cluster.contact();
         let config = self.config.borrow().clone();
-        let is_stale = !contact.known_leader;
+        let has_no_leader = !contact.known_leader;
         let age = Duration::from_millis(contact.last_contact_ms);
-        let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
-        let is_too_old = is_stale && !allows_age;
+        let may_answer_without_leader = config.dns.allow_stale && age <= config.dns.stale_max;
+        let is_too_old = has_no_leader && !may_answer_without_leader;
         // A cluster is superseded if Consul's servers may be in charge during a migration. They may
         // then have accepted writes that this cluster lacks.
         let outdated = if self.cluster.is_superseded() {
@@ -121,7 +124,7 @@ impl Responder {
             fetched: Fetched::default(),
             client: None,
             zones: self.zones.clone(),
-            is_stale,
+            is_stale: has_no_leader,
             outdated,
             config,
             unix_s,
@@ -142,7 +145,8 @@ impl Responder {
     ) -> Response {
         let began = Instant::now();
         let (qtype, response) = respond(request, transport, source, shuffler, sets);
-        // `respond` sets `qtype` only if this request should be recorded in the metrics.
+        // `qtype` is `None` if the request is invalid, or must still wait for missing data. Such a
+        // request is not recorded in the metrics.
         if let Some(qtype) = qtype {
             let times = if qtype == TYPE_PTR {
                 &self.ptr_query_times
@@ -202,10 +206,8 @@ impl Responder {
                 &self.local_waiters
             };
             let slot = slots.take(client, CancellationToken::new());
-            // Optional data would only add the addresses of SRV targets to a usable answer, so wait
-            // less long for it.
             let wait_max = if is_optional {
-                ALL_WAIT_MAX
+                OPTIONAL_ASK_TIME_MAX
             } else {
                 ASK_TIME_MAX
             };
@@ -226,6 +228,7 @@ impl Responder {
             // the same order of instances. With another order, the lookup could follow other CNAME
             // records, whose data has not been fetched.
             response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
+            // Take the fetched data back, so that the next round adds to it.
             fetched = source.fetched;
         }
         Some(response)
@@ -237,23 +240,25 @@ impl Responder {
         let mut fetched = Fetched::default();
         match need {
             Need::Datacenter(label) => {
-                let scope = timeout_at(deadline, self.resolve_label(&label)).await;
+                let resolved = timeout_at(deadline, self.resolve_label(&label)).await;
                 // After a timeout, assume that the datacenter exists. Otherwise a slow server would
                 // make the agent answer NXDOMAIN for a valid name.
-                let scope = scope.unwrap_or_else(|_| Some(Scope::Remote(label.clone())));
+                let scope =
+                    resolved.unwrap_or_else(|_timed_out| Some(Scope::Remote(label.clone())));
                 fetched.datacenters.insert(label, scope);
             }
             Need::Rows(scope, query) => {
                 let answer = timeout_at(deadline, self.fetch_rows(&scope, &query)).await;
+                // A timeout is stored like a failed query: without a body.
                 let (body, unanswered) = answer.unwrap_or_default();
                 fetched.unanswered.extend(unanswered);
                 fetched.rows.push((scope, *query, body));
             }
             Need::Execution(scope, name) => {
                 let found = timeout_at(deadline, self.execute(&scope, &name, client)).await;
-                fetched
-                    .executions
-                    .insert((scope, name), found.ok().flatten().map(Arc::new));
+                // A timeout is stored like a failed call: as `None`.
+                let execution = found.ok().flatten().map(Arc::new);
+                fetched.executions.insert((scope, name), execution);
             }
         }
         fetched
@@ -280,7 +285,8 @@ impl Responder {
         }
     }
 
-    /// Runs a query in `scope`. Returns its rows, and the datacenters that are missing from them.
+    /// Runs a query in `scope`. Returns its rows, or `None` if it has failed, and the datacenters
+    /// that are missing from the rows.
     async fn fetch_rows(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
         if let (Scope::All, Some(federation)) = (scope, &self.federation) {
             return all_datacenters::ask(federation, &self.source(), query).await;
@@ -304,11 +310,8 @@ impl Responder {
         (body, Vec::new())
     }
 
-    /// Runs a prepared query on a server. Returns `None` if the call has failed.
-    ///
-    /// A prepared query can fail over to other datacenters. If it finds no instances and one of
-    /// those datacenters did not respond, this also returns `None`. An empty result would wrongly
-    /// tell the DNS client that there are no instances.
+    /// Runs a prepared query on a server. Returns `None` if the call has failed, and an empty
+    /// `Execution` if there are no instances.
     async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
         // A prepared query belongs to one datacenter. A name that asks all datacenters, such as
         // `web.query.all.consul`, therefore finds no instances.
@@ -350,33 +353,38 @@ impl Responder {
             Scope::Home => ask(caller).await,
             _ => or_anonymous(&caller, ask).await,
         };
-        match outcome {
-            // This result lists the datacenters that the prepared query tried. A datacenter that
-            // did not respond has no Raft index in the list. It may have instances, so an empty
-            // result then counts as a failure.
-            Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
-                let has_unanswered_target = dependencies
-                    .targets
-                    .iter()
-                    .any(|(_, index)| index.is_none());
-                if has_unanswered_target && found.instances.is_empty() {
-                    None
-                } else {
-                    Some(found)
-                }
-            }
-            Ok(CallOutcome::Executed(Ok(found))) => Some(found),
-            // The remaining `Ok` values carry the server's error for a prepared query that is
-            // unknown or invalid. `UnknownRequest` comes from a server that is too old to support
-            // prepared queries at all. In both cases, answer that there are no instances.
-            Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
-            Err(_) => None,
-        }
+        execution_of(outcome)
     }
 
     async fn forward(&self, client: IpAddr, forward: Forward) -> Vec<u8> {
         let config = self.config.borrow().clone();
         self.forwarder.answer(client, forward, &config).await
+    }
+}
+
+/// Converts a server's reply to a prepared query into its result, or `None` for a failure.
+fn execution_of(outcome: Result<CallOutcome, ClusterError>) -> Option<Execution> {
+    match outcome {
+        // `ExecuteForDns` reuses this reply, because it lists the datacenters to which the query
+        // has failed over. One that did not respond has no Raft index there. It may have instances,
+        // so an empty result then counts as a failure.
+        Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
+            let has_unanswered_target = dependencies
+                .targets
+                .iter()
+                .any(|(_, index)| index.is_none());
+            if has_unanswered_target && found.instances.is_empty() {
+                None
+            } else {
+                Some(found)
+            }
+        }
+        Ok(CallOutcome::Executed(Ok(found))) => Some(found),
+        // The remaining `Ok` values say that the prepared query is unknown or invalid.
+        // `UnknownRequest` means that the server is too old even for `Execute`. In both cases,
+        // answer that there are no instances.
+        Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
+        Err(_) => None,
     }
 }
 

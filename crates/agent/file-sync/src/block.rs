@@ -34,7 +34,7 @@ pub struct Block {
     inputs: Inputs,
     updater: Updater,
     /// The earliest time for the next update. `None` until the first update has run.
-    next_at: Option<Instant>,
+    next_update_at: Option<Instant>,
     /// The error whose text is in the updater's status. It keeps the cause apart from a command's
     /// output, so that the log can leave that output out.
     last_error: UpdateError,
@@ -49,14 +49,22 @@ struct DesiredFiles {
     files: Files,
 }
 
+/// Why the desired files could not be computed.
+struct Failure {
+    /// The version of the KV keys that the sync status shows as failed, if a retry cannot fix the
+    /// error. It is `None` for a temporary error, such as an unreachable agent.
+    failed_version: Option<KeysVersion>,
+    error: UpdateError,
+}
+
 /// A change to the synced files that has been prepared. The user's check command has not run yet,
 /// and no synced file has been replaced.
 struct Staged {
     folder: Folder,
     /// The changes to apply, or `None` if the files are already up to date.
     changes: Option<Changes>,
-    /// The path of a temporary copy of the new files. The user's check command validates this copy
-    /// before the real files are replaced.
+    /// The path of a temporary copy of the new files, which the user's check command validates
+    /// before the real files are replaced. It is empty if there is no such command, or no change.
     check_copy: PathBuf,
 }
 
@@ -73,7 +81,7 @@ impl Block {
             settings: Arc::new(settings),
             inputs,
             updater,
-            next_at: None,
+            next_update_at: None,
             last_error: UpdateError::default(),
         }
     }
@@ -102,21 +110,21 @@ impl Block {
     }
 
     async fn wait_and_apply(&mut self) -> bool {
-        if let Some(next_at) = self.next_at {
-            sleep_until(next_at).await;
+        if let Some(next_update_at) = self.next_update_at {
+            sleep_until(next_update_at).await;
             let wait_max = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);
             let _ = timeout(wait_max, self.inputs.changed()).await;
         } else if self.updater.owes_reload() {
-            // An earlier process was interrupted while it updated the files, before the user's
-            // reload command had succeeded. Clean up after that process before the first update.
+            // This is the first update, and an earlier process was interrupted before the user's
+            // reload command had succeeded. Clean up after that process.
             self.recover().await;
         }
         let before = self.status().clone();
         match self.desired_files().await {
             Ok(desired) => self.apply(Arc::new(desired)).await,
-            Err((version, error)) => self.fail(version, error),
+            Err(failure) => self.fail(failure.failed_version, failure.error),
         }
-        self.next_at = Some(Instant::now() + self.settings.interval.to_std());
+        self.next_update_at = Some(Instant::now() + self.settings.interval.to_std());
         let SyncStatus { hash, error, .. } = self.status();
         let has_error_changed = *error != before.error;
         let have_files_changed = error.is_empty() && *hash != before.hash;
@@ -144,16 +152,19 @@ impl Block {
     /// Waits until the watched keys and services have been read, and computes the content of the
     /// files from them.
     ///
-    /// If a retry cannot fix an error, such as a mistake in the template, the error comes with the
-    /// version of the KV keys. The sync status then shows that this version could not be applied. A
-    /// temporary error, such as an unreachable agent, comes with `None`.
-    async fn desired_files(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
+    /// # Errors
+    /// The first of these that applies: the keys cannot be read, the rendering yields no result at
+    /// all, a service that the template uses cannot be read, or the template has an error.
+    async fn desired_files(&mut self) -> Result<DesiredFiles, Failure> {
         loop {
             // Look only for errors of the KV read here. Which services matter is known only after
             // the template has run.
             let no_services = BTreeSet::new();
             if let Some(error) = self.inputs.error(&no_services) {
-                return Err((error.version(), error.text.clone().into()));
+                return Err(Failure {
+                    failed_version: error.version(),
+                    error: error.text.clone().into(),
+                });
             }
             if !self.inputs.is_complete() {
                 self.inputs.changed().await;
@@ -181,10 +192,12 @@ impl Block {
             };
 
             let job = self.template_job(template_path, kv.values);
-            let failed = |output| (Some(kv.version.clone()), template_error(output));
-            // The outer error means that there is no result at all. The template's own error, in
-            // `rendered`, is returned later, because it may be due to a service that is not
-            // fetched yet.
+            let failed = |output| Failure {
+                failed_version: Some(kv.version.clone()),
+                error: template_error(output),
+            };
+            // The template's own error stays in `rendered` for now, because it may be due to a
+            // service that is not fetched yet.
             let (rendered, used_services) = render_process::render(&job).await.map_err(failed)?;
 
             let watched = self.inputs.followed_services();
@@ -202,7 +215,10 @@ impl Block {
                 // retry is unlikely to help. Only then is this version of the KV keys marked as
                 // failed.
                 let failed_version = error.is_refusal.then_some(kv.version);
-                return Err((failed_version, error.text.clone().into()));
+                return Err(Failure {
+                    failed_version,
+                    error: error.text.clone().into(),
+                });
             }
             let files = [(file_name.to_owned(), rendered.map_err(failed)?)].into();
             return Ok(DesiredFiles {
@@ -241,11 +257,18 @@ impl Block {
             let settings = self.settings.clone();
             let desired = desired.clone();
             let owes_reload = self.updater.owes_reload();
-            // The updater asks for `Check` and `Rename` only after `Stage` has found changes.
+            // The updater asks for `Check` and `Rename` only after `Stage` has found changes. The
+            // patterns for them without staged files only make the match complete.
             let result = match (step, staged.clone()) {
                 (Step::Stage, _) | (Step::Check | Step::Rename, None) => {
                     let staging = blocking(move || Staged::new(&settings, &desired, owes_reload));
-                    staging.await.map(|new| staged = Some(Arc::new(new)))
+                    match staging.await {
+                        Ok(new) => {
+                            staged = Some(Arc::new(new));
+                            Ok(())
+                        }
+                        Err(error) => Err(error),
+                    }
                 }
                 (Step::Check, Some(staged)) => commands::check(&settings, &staged.check_copy).await,
                 (Step::Rename, Some(staged)) => blocking(move || staged.rename_into_place()).await,
@@ -326,6 +349,7 @@ impl Staged {
         };
         let mut changes = folder.compare(&desired.files, synced_before)?;
         let changes_synced_files = !changes.is_empty();
+        // If the ledger is out of date, this adds its file to `changes`.
         ledger.update(folder, keys_to_record, &mut changes);
         if changes.is_empty() {
             return Ok(());

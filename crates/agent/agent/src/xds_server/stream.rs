@@ -5,9 +5,8 @@
 //! whatever the client lacks, waits for a request, a change or a timer, and repeats. A stream
 //! always ends with a gRPC `Status`, which is returned as an error even if its code is `Ok`.
 //!
-//! A client without a token uses the agent's default token, and is made to reconnect when that is
-//! replaced. A mesh proxy first stays until the new token is known to have `service:write`, or it
-//! might fail to reconnect and miss changes of intentions.
+//! A `Stream` compares two things to decide what to send: its `Subject` holds the configuration
+//! that the client should have, and its `Session` tracks what the client has so far.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -94,6 +93,7 @@ impl Streams {
             let mut id = String::new();
             // Writes the response's body. It is `None` until the response's headers have been sent.
             let mut sender = None;
+            // The block has no `Ok` result: even a normal end is a `Status`, with the code `Ok`.
             let Err(status) = async {
                 let message = "this port serves only the aggregated discovery service of xDS v3";
                 let protocol = protocol.ok_or_else(|| Status::new(Code::Unimplemented, message))?;
@@ -161,10 +161,9 @@ impl Streams {
         let token_replacement = default_token_replacement(&api, &caller, uses_default);
 
         let program = node.program.clone();
-        let subscription = ProxyRequest {
+        let proxy_request = ProxyRequest {
             caller: caller.clone(),
-            // A client that sends no ACL token uses the agent's default token. This function lets
-            // the subscription notice when the default token is replaced.
+            // Lets the subscription notice when the agent's default token is replaced.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
             // A proxy that resumes an earlier stream is already serving traffic, so the agent may
             // let it reconnect even if it has been deregistered in the meantime.
@@ -178,30 +177,30 @@ impl Streams {
         // that no call matches, which makes grpc-go load the cluster in advance.
         session.needs_preview = program == "gRPC Go";
         session.receive(first_request)?;
-        // Count two things against the mesh's memory budget: the names of the client's services,
-        // and the session's protocol state.
+        // Charge the names of the client's services and the session's state to the mesh's memory
+        // budget.
         requests.count_names(&node.services);
         requests.count_session(&session)?;
 
-        let start = Subject::start(api.clone(), subscription, node, self.service_slots.clone());
+        let start = Subject::start(api.clone(), proxy_request, node, self.service_slots.clone());
         // `during` buffers the client's further requests while `start` runs, and the `?` is for
         // that buffering. A failed start is returned only after the audit log has recorded it.
-        let started = requests.during(start).await?;
+        let start_result = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
             (caller, address),
             id,
-            started.as_ref().map(Subject::is_proxy),
+            start_result.as_ref().map(Subject::is_proxy),
         )
         .await?;
-        let mut subject = started?;
+        let mut subject = start_result?;
         subject.follow(&session)?;
 
         tracing::debug!(client = id, %address, program, "an xDS client has connected");
         let id = id.clone();
         let address = address.to_string();
         let is_proxy = subject.is_proxy();
-        let presence = api.monitoring.xds.add(XdsClient {
+        let list_entry = api.monitoring.xds.add(XdsClient {
             id,
             address,
             program,
@@ -214,10 +213,10 @@ impl Streams {
             session,
             subject,
             token_replacement,
-            is_token_replaced: false,
-            presence,
-            retry_at: None,
-            early_check_at: None,
+            awaits_token_check: false,
+            list_entry,
+            resend_at: None,
+            health_check_at: None,
         })
     }
 }
@@ -232,16 +231,22 @@ struct Stream<'a> {
     /// that of a set of services.
     subject: Subject,
     /// The client's entry in the list at `/v1/agent/xds`.
-    presence: Presence,
-    /// Completes when the agent's default token is replaced, if the stream uses that token.
+    list_entry: Presence,
+    /// Completes when the agent's default token is replaced, if the client uses that token for lack
+    /// of its own. The client is then made to reconnect:
+    /// - A client that is not a mesh proxy reconnects at once.
+    /// - A mesh proxy stays until the new token is known to have `service:write`, or it might fail
+    ///   to reconnect and miss changes of intentions. Its `subject` checks the new token, and then
+    ///   ends its updates with an error.
     token_replacement: Task,
-    /// True once `token_replacement` has completed, after which it must not be polled again.
-    is_token_replaced: bool,
+    /// True while a mesh proxy waits for the new default token to be checked. `token_replacement`
+    /// has then completed, and must not be polled again.
+    awaits_token_check: bool,
     /// If the xDS client has rejected a configuration, the time at which the agent sends it again.
-    retry_at: Option<Instant>,
+    resend_at: Option<Instant>,
     /// When to run the proxy's health check ahead of its schedule, so that a proxy that has become
     /// ready gets traffic sooner.
-    early_check_at: Option<Instant>,
+    health_check_at: Option<Instant>,
 }
 
 impl Stream<'_> {
@@ -255,14 +260,14 @@ impl Stream<'_> {
         let mut answer_due_at = None;
         let began = Instant::now();
         loop {
-            let now = began.elapsed();
-            self.presence.lock().waits_for = self.subject.waits_for();
-            self.presence.lock().warnings = self.subject.warnings();
-            for response in self.session.respond(self.subject.snapshot(), now) {
+            // The session counts time from the start of the stream.
+            let elapsed = began.elapsed();
+            self.publish_problems();
+            for response in self.session.respond(self.subject.snapshot(), elapsed) {
                 let frame = self.requests.protocol.encode(response);
                 self.requests.during(send(sender, frame)).await??;
                 self.shared.updates.incr();
-                self.presence.lock().updates += 1;
+                self.list_entry.lock().updates += 1;
             }
             if self.session.has_accepted(self.subject.snapshot()) {
                 // Record in the agent's list of proxies that this one is up to date.
@@ -273,49 +278,53 @@ impl Stream<'_> {
                 answer_due_at = unanswered.map(|_| Instant::now() + WAIT_MAX);
             }
 
-            let cluster_removal_at = self.session.deadline(now).map(|time| began + time);
+            let cluster_removal_at = self.session.deadline(elapsed).map(|offset| began + offset);
             // `until(None)` never completes, so a timer that is not set is ignored.
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // When the agent's default token is replaced, a mesh proxy's updates end with
-                    // an error once the new token has been verified. So treat an error at this
-                    // point as the cue to make the proxy reconnect.
-                    Err(_) if self.is_token_replaced => return Err(token_replaced()),
+                    // The check of a new default token ends a mesh proxy's updates with an error.
+                    // Other errors are not told apart from that one: they end the stream too.
+                    Err(_) if self.awaits_token_check => return Err(token_replaced()),
                     changed => changed?,
                 },
-                () = &mut self.token_replacement, if !self.is_token_replaced => {
-                    // Only a mesh proxy waits for the new default token to be verified. Other
-                    // clients reconnect at once.
+                () = &mut self.token_replacement, if !self.awaits_token_check => {
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }
-                    self.is_token_replaced = true;
+                    self.awaits_token_check = true;
                 }
                 () = until(answer_due_at) => {
                     return Err(Status::new(Code::DeadlineExceeded, "the client does not answer"));
                 }
                 // The next round of the loop removes the clusters that are no longer used.
                 () = until(cluster_removal_at) => {}
-                () = until(self.retry_at) => {
-                    self.retry_at = None;
+                () = until(self.resend_at) => {
+                    self.resend_at = None;
                     self.session.retry_rejected();
                 }
-                () = until(self.early_check_at) => {
-                    self.early_check_at = None;
+                () = until(self.health_check_at) => {
+                    self.health_check_at = None;
                     self.subject.report_listening().await;
                 }
             }
-            // The xDS client may have changed which services it requests.
+            // The services to follow depend on the client's requests, but also on its routes, its
+            // permissions and the catalog. So a change of `subject` can alter them too.
             self.subject.follow(&self.session)?;
         }
+    }
+
+    /// Shows at `/v1/agent/xds` what the client's configuration still waits for, and its warnings.
+    fn publish_problems(&mut self) {
+        self.list_entry.lock().waits_for = self.subject.waits_for();
+        self.list_entry.lock().warnings = self.subject.warnings();
     }
 
     /// Handles a request, which may also accept or reject an earlier response.
     fn receive(&mut self, request: Request) -> Result<(), Status> {
         let reaction = self.session.receive(request)?;
         self.requests.count_session(&self.session)?;
-        let mut client = self.presence.lock();
+        let mut client = self.list_entry.lock();
         let rejections = self
             .session
             .rejections()
@@ -325,7 +334,7 @@ impl Stream<'_> {
         match reaction {
             Some(Reaction::Rejected(kind, why)) => {
                 self.shared.rejections.incr();
-                self.retry_at = Some(Instant::now() + RETRY_PAUSE);
+                self.resend_at = Some(Instant::now() + RETRY_PAUSE);
                 if earlier_rejections != client.rejections {
                     tracing::warn!(
                         client = client.id,
@@ -336,7 +345,7 @@ impl Stream<'_> {
                 }
             }
             Some(Reaction::Accepted(kind)) if client.is_proxy && kind.may_open_ports() => {
-                self.early_check_at = Some(Instant::now() + LISTEN_DELAY);
+                self.health_check_at = Some(Instant::now() + LISTEN_DELAY);
             }
             _ => {}
         }

@@ -54,9 +54,7 @@ pub(super) struct Subject {
     direct: Option<Direct>,
     /// Keyed by the name of the service. A mesh proxy has a single subscription, keyed by its id.
     subscriptions: SortedMap<String, Subscription>,
-    /// A cache of the combined xDS resources of all entries in `subscriptions`. Any change resets
-    /// it to `None`.
-    snapshot: Option<Snapshot>,
+    combined: CombinedSnapshot,
     /// The times in `Inputs` are counted from this moment.
     started: Instant,
     /// The last logged reason why the configuration was incomplete, or an empty string. It stays
@@ -64,11 +62,29 @@ pub(super) struct Subject {
     last_problem: String,
 }
 
+/// A cache of the xDS resources of all subscriptions together.
+#[derive(Default)]
+struct CombinedSnapshot {
+    cached: Option<Snapshot>,
+}
+
+impl CombinedSnapshot {
+    fn mark_changed(&mut self) {
+        self.cached = None;
+    }
+
+    /// True if the resources may have changed since `Subject::snapshot` last returned them.
+    fn has_changed(&self) -> bool {
+        self.cached.is_none()
+    }
+}
+
 /// An xDS client that connects to services directly instead of through a sidecar proxy, such as a
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
-    /// Envoy is allowed more subscriptions than a gRPC program.
+    /// Envoy is allowed more subscriptions than other clients. A client may be neither Envoy nor a
+    /// gRPC program.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
@@ -104,9 +120,12 @@ struct Subscription {
 }
 
 impl Subject {
-    /// Decides whether the xDS client is a mesh proxy, or a program that connects to services
-    /// without a sidecar. Then checks the client's permissions. `node` is the client's description
-    /// of itself.
+    /// Decides whether the xDS client is a mesh proxy or a direct client, and checks its
+    /// permissions. `node` is the client's description of itself.
+    ///
+    /// A mesh proxy receives a leaf certificate, and a direct client receives service instances. If
+    /// `block_endpoints` blocks the HTTP endpoint for that data, the client is refused, so that xDS
+    /// is no way around the block.
     pub async fn start(
         api: Arc<Api>,
         request: ProxyRequest,
@@ -152,7 +171,7 @@ impl Subject {
             id: node.id,
             direct,
             subscriptions,
-            snapshot: None,
+            combined: CombinedSnapshot::default(),
             started: Instant::now(),
             last_problem: String::new(),
         })
@@ -164,7 +183,7 @@ impl Subject {
 
     /// Returns the xDS resources of all subscriptions together.
     pub fn snapshot(&mut self) -> &Snapshot {
-        self.snapshot.get_or_insert_with(|| {
+        self.combined.cached.get_or_insert_with(|| {
             let mut combined = Snapshot::default();
             combined.is_loading = self
                 .direct
@@ -181,7 +200,8 @@ impl Subject {
     }
 
     /// Returns why the configuration for this stream's xDS client is still incomplete, or an empty
-    /// string if it is complete.
+    /// string if it is complete. The reason is the last one logged, and may date from an earlier
+    /// problem.
     pub fn waits_for(&mut self) -> String {
         if !self.snapshot().is_loading {
             String::new()
@@ -212,13 +232,11 @@ impl Subject {
         {
             direct.readable.require(name).map_err(HttpError::from)?;
         }
-        let needs_service_list =
-            session.wants_all(ResourceType::Clusters) && direct.wildcard_services.is_empty();
-        if needs_service_list && !direct.lists_services {
+        if direct.needs_service_list(session) && !direct.lists_services {
             direct.lists_services = true;
             direct.readable_refresh =
                 direct::readable(self.api.mesh(), self.caller.clone(), direct.lists_services);
-            self.snapshot = None;
+            self.combined.mark_changed();
         }
 
         let clusters = direct.wanted_clusters(session, &self.subscriptions);
@@ -239,26 +257,23 @@ impl Subject {
             return Ok(());
         }
         direct.clusters = clusters;
-        self.snapshot = None;
+        self.combined.mark_changed();
         // Keep the subscriptions to services that the client still wants. Removing their names
         // from `wanted` leaves only the services that need a new subscription.
         self.subscriptions.retain(|name, _| wanted.remove(name));
         let newly_wanted = wanted;
         for name in newly_wanted {
-            let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
-                let message =
-                    format!("the agent's xDS clients already follow {SERVICES_MAX} services");
-                return Err(Status::new(Code::ResourceExhausted, message));
-            };
-            let updates = updater::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
-            let subscription = Subscription::new(updates, direct.client.is_grpc, Some(slot));
+            let subscription = direct.subscribe(&self.api, &self.caller, &name)?;
             self.subscriptions.insert(name, subscription);
         }
         Ok(())
     }
 
-    /// Waits until the xDS resources for this stream's client may have changed. Dropping the future
-    /// loses no update. Call `snapshot` between two calls, or the second one returns at once.
+    /// Waits until the xDS resources for this stream's client may have changed: after an update, or
+    /// at the deadline of a subscription, even if that changes nothing.
+    ///
+    /// Dropping the future loses no update. Call `snapshot` between two calls, or the second one
+    /// returns at once.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
             .subscriptions
@@ -269,10 +284,7 @@ impl Subject {
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
             self.apply_changes(context)?;
-            // `apply_changes` clears the cached xDS resources in `snapshot` whenever an update
-            // changes them, so an empty cache means that there is something new.
-            let has_changed = self.snapshot.is_none();
-            if is_due || has_changed {
+            if is_due || self.combined.has_changed() {
                 Poll::Ready(Ok(()))
             } else {
                 Poll::Pending
@@ -290,7 +302,7 @@ impl Subject {
         {
             direct.readable = readable.map_err(HttpError::from)?;
             direct.readable_refresh = direct.readable.take_next();
-            self.snapshot = None;
+            self.combined.mark_changed();
         }
         let now = self.started.elapsed();
         for (name, subscription) in &mut self.subscriptions {
@@ -315,7 +327,7 @@ impl Subject {
                 has_changed = true;
             }
             if has_changed {
-                self.snapshot = None;
+                self.combined.mark_changed();
                 subscription.snapshot = match &self.direct {
                     Some(direct) => {
                         tribune_xds::of_service(name, &subscription.inputs, &direct.client)
@@ -354,6 +366,11 @@ impl Subject {
 }
 
 impl Direct {
+    /// True if the client has asked for the clusters of all services that its token may read.
+    fn needs_service_list(&self, session: &Session) -> bool {
+        session.wants_all(ResourceType::Clusters) && self.wildcard_services.is_empty()
+    }
+
     fn waits_for_service_list(&self) -> bool {
         self.lists_services && self.readable.services.is_none()
     }
@@ -380,6 +397,21 @@ impl Direct {
         }
         clusters.extend(session.names(ResourceType::Clusters).cloned());
         clusters
+    }
+
+    /// Subscribes to one service, which takes one of the agent's `SERVICES_MAX` slots.
+    fn subscribe(
+        &self,
+        api: &Arc<Api>,
+        caller: &Caller,
+        service: &str,
+    ) -> Result<Subscription, Status> {
+        let Ok(slot) = self.slots.clone().try_acquire_owned() else {
+            let message = format!("the agent's xDS clients already follow {SERVICES_MAX} services");
+            return Err(Status::new(Code::ResourceExhausted, message));
+        };
+        let updates = updater::of_service(api.mesh(), caller.clone(), service.to_owned())?;
+        Ok(Subscription::new(updates, self.client.is_grpc, Some(slot)))
     }
 
     /// Returns the most services that this client may subscribe to.

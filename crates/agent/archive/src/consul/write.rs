@@ -325,7 +325,7 @@ fn put_key(out: &mut Vec<u8>, row: &KvRow) -> io::Result<()> {
         ("ModifyIndex", row.modify_index.0),
     ];
     out.push(KEY);
-    // The fields are `Key`, `Session`, `Value` and the four numbers.
+    // The fields are `Key`, `Session`, `Value` and the four entries of `numbers`.
     rmp::encode::write_map_len(out, 7)?;
     put_bytes(out, b"Key")?;
     put_bytes(out, row.key())?;

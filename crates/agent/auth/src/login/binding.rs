@@ -3,10 +3,10 @@
 //!
 //! A *claim* is a fact about the user from the identity provider, and a *grant* is a role, policy
 //! or identity that the login's token gets. An auth method *maps* the provider's claims to the
-//! names that rules use, such as `value.email` and `list.groups`.
-//!
-//! A mapped claim that was not sent is *unknown* if the user may have it, and otherwise *absent*.
-//! Invariant: a claim is only data. It is substituted once, and the result must be a plain name.
+//! names that rules use, such as `value.email`. A claim without a value is one of three kinds:
+//! - *Unmapped*: the auth method does not map it. A selector that uses it matches nobody.
+//! - *Unknown*: it was not sent, but the user may have it. A rule that uses it does not apply.
+//! - *Absent*: the user does not have it. It reads as empty.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,15 @@ use super::error::{BindError, InvalidSelector, LoginError, RuleError, TemplateEr
 use super::method::MethodConfig;
 use super::{Method, jwt};
 
-/// Describes the fields of `Claims` to the parser of selectors.
-static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
+/// Describes the fields of `Claims` to the parser of selectors. The closure gives a field's path in
+/// the serialised claims, which is just its name.
+static CLAIMS: Model = Model::new::<Claims>("claims", |field| vec![field]);
 /// The fields of `Claims` that are maps, whose keys a selector can refer to.
 const MAPS: &[&str] = &["value", "list"];
 
 /// The facts about a login that the selectors and name templates of binding rules can refer to.
+///
+/// Invariant: a claim is only data. It is substituted once, and the result must be a plain name.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
@@ -106,9 +109,8 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// The selector does not match if it refers to a claim that the user may have, but that the
-    /// identity provider has not sent. Any other missing claim that the auth method maps is treated
-    /// as empty. Otherwise it would wrongly satisfy a test such as `value.team != ""`.
+    /// A selector that refers to an unknown claim, which the user may or may not have, does not
+    /// match. An absent claim reads as empty, or it would wrongly satisfy `value.team != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
@@ -132,7 +134,7 @@ impl Claims {
     fn covers_unknown_claim(&self, path: &[String]) -> bool {
         self.unknown
             .iter()
-            .any(|unknown| unknown.iter().zip(path).all(|(left, right)| left == right))
+            .any(|unknown| unknown.starts_with(path) || path.starts_with(unknown.as_slice()))
     }
 
     /// Returns true if the name template uses a claim that the user may have, but that the identity
@@ -260,7 +262,9 @@ fn claim_to_string(name: &str, value: &Value) -> Result<String, LoginError> {
 /// Validates a binding rule before it is stored.
 ///
 /// # Errors
-/// If the selector, the bind type or the bind name is invalid. Source: recording acl/login.
+/// If the selector, the bind type or the bind name is invalid.
+///
+/// Source: Consul's responses, in the test recording `acl/login`.
 pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleError> {
     if let Some(filter) = selector(rule)?
         && let Some(claim) = unmapped_field(method, &filter)
@@ -347,25 +351,13 @@ fn grant(
     datacenter: &str,
 ) -> Result<Grant, BindError> {
     let identity_name = |template| bound_name(method, rule, claims, template, &is_identity_name);
+    if rule.bind_type == "templated-policy" {
+        return template_grant(method, rule, claims);
+    }
+    if rule.variable.is_some() {
+        return Err(BindError::UnexpectedVariables);
+    }
     match rule.bind_type.as_str() {
-        "templated-policy" => {
-            // `bind_name` names the policy template. If that template takes a parameter, such as
-            // the name of a service, the rule's `variable` supplies it.
-            let is_known = |name: &str| Template::named(name).is_some();
-            let policy = bound_name(method, rule, claims, &rule.bind_name, &is_known)?;
-            let needs_name = Template::named(&policy).is_some_and(|found| found.needs_name);
-            let name = if needs_name {
-                Some(identity_name(rule.variable.as_deref().unwrap_or_default())?)
-            } else {
-                None
-            };
-            Ok(Grant::Template {
-                template: policy,
-                name,
-                datacenters: Vec::new(),
-            })
-        }
-        _ if rule.variable.is_some() => Err(BindError::UnexpectedVariables),
         "service" => Ok(Grant::Service {
             name: identity_name(&rule.bind_name)?,
             datacenters: Vec::new(),
@@ -378,6 +370,35 @@ fn grant(
         "policy" => link_grant(method, rule, claims, AclKind::Policy),
         other => Err(BindError::UnknownType(other.to_owned())),
     }
+}
+
+/// Builds the grant of the policy template that a rule's `bind_name` names. If that template takes
+/// a parameter, such as the name of a service, the rule's `variable` supplies it.
+fn template_grant(
+    method: &Method,
+    rule: &BindingDetails,
+    claims: &Claims,
+) -> Result<Grant, BindError> {
+    let is_known = |name: &str| Template::named(name).is_some();
+    let policy = bound_name(method, rule, claims, &rule.bind_name, &is_known)?;
+    let needs_name = Template::named(&policy).is_some_and(|found| found.needs_name);
+    let name = if needs_name {
+        let variable = rule.variable.as_deref().unwrap_or_default();
+        Some(bound_name(
+            method,
+            rule,
+            claims,
+            variable,
+            &is_identity_name,
+        )?)
+    } else {
+        None
+    };
+    Ok(Grant::Template {
+        template: policy,
+        name,
+        datacenters: Vec::new(),
+    })
 }
 
 /// Builds the link to a role or policy that a binding rule gives to a login's token. The link

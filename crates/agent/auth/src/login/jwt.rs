@@ -43,9 +43,8 @@ pub(super) async fn verify(
     // The cached keys are tried first. If none matches, the provider may have rotated its keys,
     // so the second round uses fresh ones. Keys younger than `FETCH_PAUSE`, the shortest time
     // between two downloads, count as fresh.
-    for keys_age_max in [RENEW_AFTER, FETCH_PAUSE] {
+    for (keys_age_max, is_last_round) in [(RENEW_AFTER, false), (FETCH_PAUSE, true)] {
         let provider = providers.of(method, keys_age_max).await?;
-        let is_last_round = keys_age_max == FETCH_PAUSE;
         if provider.keys.is_empty() && is_last_round {
             return Err(LoginError::NoUsableKey);
         }

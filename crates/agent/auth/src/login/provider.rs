@@ -69,6 +69,9 @@ impl LastFetch {
     }
 
     /// Returns true if this fetch is recent enough for a login to use, without fetching again.
+    ///
+    /// `age_max` limits the time since the last attempt. The keys may be older than that attempt,
+    /// if it has failed, so their own age is checked too. An error is reused for `FETCH_PAUSE`.
     fn is_valid(&self, now: Instant, age_max: Duration) -> bool {
         match &self.result {
             Ok(provider) => now < self.at + age_max && provider.is_trusted(now),

@@ -94,14 +94,21 @@ fn of_environment(environment: &Environment, log: &mut SearchLog) -> Option<Keys
     keys.complete()
 }
 
-/// The sources of credentials that may need a request to AWS's Security Token Service. A method
-/// returns `None` if its source yields no keys, and its caller then tries the next source.
+/// The sources of credentials that may need a request to AWS's Security Token Service.
 struct Sources<'a> {
     settings: &'a AwsSettings<'a>,
     region: &'a str,
 }
 
+/// The keys at the end of a chain of AWS profiles, with which the chain's roles are assumed.
+enum BaseKeys {
+    Found(Keys),
+    /// The keys of the container's IAM role, or else those of the EC2 instance's role.
+    AskMetadataService,
+}
+
 impl Sources<'_> {
+    /// Returns `None` if the environment sets no web identity.
     async fn of_web_identity(&self) -> Result<Option<Keys>, CloudError> {
         let AwsSettings {
             environment,
@@ -126,6 +133,7 @@ impl Sources<'_> {
         }
     }
 
+    /// Returns `None` if the chosen AWS profile yields no keys, so that the search goes on.
     async fn of_current_profile(&self, log: &mut SearchLog) -> Result<Option<Keys>, CloudError> {
         let AwsSettings {
             environment,
@@ -134,8 +142,10 @@ impl Sources<'_> {
             ..
         } = self.settings;
         let mut profile = profile;
-        // Only some tools read `AWS_DEFAULT_PROFILE`, so its value may be meant for another
-        // program. If the profile that it chooses is unusable, fall back to the profile `default`.
+        // Without `AWS_PROFILE`, a profile other than `default` was chosen by
+        // `AWS_DEFAULT_PROFILE`. Only some tools read that variable, so it may be meant for another
+        // program. After any settings error in that profile, even one that normally stops the
+        // search, fall back to the profile `default`.
         let is_chosen_by_aws_default_profile =
             environment.value("AWS_PROFILE").is_none() && profile.name != "default";
         if is_chosen_by_aws_default_profile {
@@ -158,9 +168,11 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the keys of an AWS profile. A profile can name a role to assume, and a
-    /// `source_profile` with the credentials for that, which can name a role too. This follows the
-    /// chain until it reaches keys, and then assumes its roles in reverse order.
+    /// Returns the keys of an AWS profile, or `None` if it has neither credentials nor a role.
+    ///
+    /// A profile can name a role to assume, and a `source_profile` with the credentials for that,
+    /// which can name a role too. This follows the chain to its end, and then assumes its roles in
+    /// reverse order.
     async fn of_profile(
         &self,
         first: &Profile,
@@ -168,17 +180,19 @@ impl Sources<'_> {
     ) -> Result<Option<Keys>, CloudError> {
         let mut profile = first;
         let mut roles = Vec::new();
-        // The loop collects the roles of the chain, and yields the keys at its end. If it yields
-        // `None`, the roles are assumed with keys from the metadata service.
-        let source_keys = loop {
+        let base_keys = loop {
             let is_source = !roles.is_empty();
             let Some(arn) = role_to_assume(profile, is_source) else {
-                break keys_without_role(profile).await?;
+                match keys_without_role(profile).await? {
+                    Some(keys) => break BaseKeys::Found(keys),
+                    None if is_source => break BaseKeys::AskMetadataService,
+                    None => return Ok(None),
+                }
             };
             let role = self.role(arn, profile);
             if let Some(path) = profile.value("web_identity_token_file") {
                 let token = read_file(self.settings.environment.expand(path))?;
-                break Some(role.assume_with_web_identity(&token).await?);
+                break BaseKeys::Found(role.assume_with_web_identity(&token).await?);
             }
             if profile.value("mfa_serial").is_some() {
                 log.ignore(
@@ -197,15 +211,14 @@ impl Sources<'_> {
                 Some(source) => profile = source,
                 // `source_profile = default` is valid even if the AWS files have no `default`
                 // section. That profile then supplies no access keys.
-                None if name == "default" => break None,
+                None if name == "default" => break BaseKeys::AskMetadataService,
                 None => return Err(SettingsError::NoProfile(name.to_owned()).into()),
             }
         };
 
-        let mut keys = match source_keys {
-            Some(keys) => keys,
-            None if roles.is_empty() => return Ok(None),
-            None => metadata::keys(self.settings).await?,
+        let mut keys = match base_keys {
+            BaseKeys::Found(keys) => keys,
+            BaseKeys::AskMetadataService => metadata::keys(self.settings).await?,
         };
         for role in roles.iter().rev() {
             keys = role.assume(keys).await?;
@@ -213,16 +226,18 @@ impl Sources<'_> {
         Ok(Some(keys))
     }
 
-    /// Returns the keys that a profile's `credential_source` refers to. `None` tells the caller to
-    /// use the role of the container, or else that of the instance.
+    /// Returns the keys that a profile's `credential_source` refers to.
     async fn of_credential_source(
         &self,
         profile: &Profile,
         log: &mut SearchLog,
-    ) -> Result<Option<Keys>, CloudError> {
+    ) -> Result<BaseKeys, CloudError> {
         match profile.value("credential_source") {
             Some("Ec2InstanceMetadata") => {
-                return metadata::instance_keys(self.settings).await.map(Some);
+                // Unlike `metadata::keys`, this ignores the role of a container.
+                return metadata::instance_keys(self.settings)
+                    .await
+                    .map(BaseKeys::Found);
             }
             Some("EcsContainer") | None => {}
             // The only other valid `credential_source` is `Environment`. The environment has no
@@ -232,7 +247,7 @@ impl Sources<'_> {
                 "it provides no keys",
             ),
         }
-        Ok(None)
+        Ok(BaseKeys::AskMetadataService)
     }
 
     fn role<'a>(&'a self, arn: &'a str, profile: &'a Profile) -> Role<'a> {

@@ -30,9 +30,9 @@ use crate::{Addresses, CloudError, SearchLog};
 
 /// Searches AWS for the addresses of agents to join.
 ///
-/// The region to search may come from an environment variable or the AWS profile, instead of the
-/// `retry_join` entry. Those settings may be meant for another program. So if they lead to no
-/// agents, the region in which this machine runs is searched as well.
+/// The configured region may come from an environment variable or the AWS profile, which may be
+/// meant for another program. So if it yields no agents, the region in which this machine runs is
+/// searched as well. The location in `log` names the region whose result is returned.
 pub(crate) async fn discover(
     join: &CloudJoin,
     environment: &Environment,
@@ -41,41 +41,22 @@ pub(crate) async fn discover(
     let settings = AwsSettings::read(environment, log);
     let region = Region::find(join, &settings).await?;
     log.set_location(region.to_string());
-    let (keys, configured_result) =
+    let (reusable_keys, configured_result) =
         match credentials::find(join, &settings, &region.name, log).await {
             Ok(keys) => {
                 let result = list(join, &settings, &region, keys.clone()).await;
                 (Some(keys), result)
             }
             // AWS's token service (STS) is regional, so another region may still yield credentials.
-            Err(error) if is_from_sts(&error) => (None, Err(error)),
+            Err(error) if may_be_from_sts(&error) => (None, Err(error)),
             Err(error) => return Err(error),
         };
 
-    // A region from an environment variable or the AWS profile may be meant for another program. So
-    // if the search there has failed or found no agents, the code below also searches the region in
-    // which this machine runs.
-    //
-    // Skip that second search if the region comes from `AWS_REGION` and AWS merely has an outage
-    // there. That variable is usually set for the agent on purpose, and an outage is no sign that
-    // the region is wrong.
-    let has_outage = configured_result.as_ref().is_err_and(CloudError::is_outage);
-    if has_outage && has_region_variable(environment) {
+    if is_conclusive(&configured_result, environment) {
         return configured_result;
     }
-    let has_found_agents = configured_result
-        .as_ref()
-        .is_ok_and(|found| !found.is_empty());
-    if has_found_agents {
-        return configured_result;
-    }
-
-    // The search in the configured region found no agents or failed, so also search the region in
-    // which this machine runs. Even a failure can mean that the configured region was wrong,
-    // because an IAM policy often denies access to regions that are not in use.
-    //
-    // `fallback` returns `None` if the `retry_join` entry itself sets the region, or if the
-    // machine's region is unknown or has already been searched.
+    // There is no fallback if the `retry_join` entry itself sets the region, or if the machine's
+    // region is unknown or has already been searched.
     let Some(machine_region) = region.fallback(&settings).await else {
         return configured_result;
     };
@@ -83,7 +64,7 @@ pub(crate) async fn discover(
         "the search found no agents in {region}, so it also tries {machine_region}: set region in \
          the entry to search only one"
     ));
-    let keys = match keys {
+    let keys = match reusable_keys {
         Some(keys) => keys,
         None => match credentials::find(join, &settings, &machine_region.name, log).await {
             Ok(keys) => keys,
@@ -93,13 +74,8 @@ pub(crate) async fn discover(
             }
         },
     };
-    // The configured region yielded no agents, so search the region in which this machine runs.
-    //
-    // Messages to the operator name the region that was searched. `log.set_location` changes that
-    // name, so that it matches the result that is returned.
     match list(join, &settings, &machine_region, keys).await {
-        // The machine's own region has no agents, and the search in the configured region failed.
-        // Return that error, which tells the operator more than an empty list.
+        // The error from the configured region tells the operator more than an empty list.
         Ok(found) if found.is_empty() && configured_result.is_err() => configured_result,
         Ok(found) if found.is_empty() => {
             log.set_location(format!("{region} and {machine_region}"));
@@ -112,7 +88,19 @@ pub(crate) async fn discover(
     }
 }
 
-/// True if the environment variable `AWS_REGION` is set to the name of an AWS region.
+/// True if `result`, from the configured region, leaves no reason to search another region.
+fn is_conclusive(result: &Result<Addresses, CloudError>, environment: &Environment) -> bool {
+    match result {
+        Ok(found) => !found.is_empty(),
+        // A failure can mean that the region is wrong, because an IAM policy often denies access to
+        // regions that are not in use. An outage is no such sign, and `AWS_REGION` is usually set
+        // for the agent on purpose.
+        Err(error) => error.is_outage() && has_region_variable(environment),
+    }
+}
+
+/// True if the environment variable `AWS_REGION` is set to the name of an AWS region. That is then
+/// the configured region, unless the `retry_join` entry sets one.
 fn has_region_variable(environment: &Environment) -> bool {
     environment
         .value("AWS_REGION")
@@ -130,7 +118,7 @@ fn looks_like_aws_region(name: &str) -> bool {
 /// (STS). STS is the only source of credentials that depends on the region. `Throttled` counts too,
 /// because that is how a 503 response from STS is reported. That error does not name its source,
 /// but a wrong guess only costs one more search, in the machine's own region.
-fn is_from_sts(error: &CloudError) -> bool {
+fn may_be_from_sts(error: &CloudError) -> bool {
     matches!(
         error,
         CloudError::Denied { .. }

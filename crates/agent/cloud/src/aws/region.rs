@@ -41,13 +41,11 @@ impl Region {
             });
         }
 
-        // The order of precedence is `AWS_REGION`, `AWS_DEFAULT_REGION`, and then the AWS profile.
-        // `settings.value("region")` covers the first and the last of these. So
-        // `AWS_DEFAULT_REGION` is tested first, but is used only if `AWS_REGION` is not set.
+        // `AWS_DEFAULT_REGION` ranks below `AWS_REGION` and above the AWS profile, both of which
+        // `settings.value` reads.
+        let has_aws_region = settings.environment.value("AWS_REGION").is_some();
         let default_region = settings.environment.value("AWS_DEFAULT_REGION");
-        let (name, setting) = if let Some(name) = default_region
-            && settings.environment.value("AWS_REGION").is_none()
-        {
+        let (name, setting) = if !has_aws_region && let Some(name) = default_region {
             (name, "AWS_DEFAULT_REGION".to_owned())
         } else if let Some(name) = settings.value("region") {
             (name, settings.name("region"))

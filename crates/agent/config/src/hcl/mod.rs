@@ -325,19 +325,19 @@ impl Parser<'_> {
             .cursor
             .take_while(|c| is_word_part(c) || c == '+')
             .to_owned();
-        let digits = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
+        let unsigned = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
         let sign = if text.starts_with('-') { "-" } else { "" };
-        let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
-        let is_octal = digits.starts_with('0') && digits.len() > 1 && has_only_digits;
-        let number = match digits.strip_prefix("0x") {
+        let is_integer = unsigned.bytes().all(|byte| byte.is_ascii_digit());
+        let is_octal = unsigned.starts_with('0') && unsigned.len() > 1 && is_integer;
+        let number = match unsigned.strip_prefix("0x") {
             Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => {
                 integer(sign, hex, HEXADECIMAL)
             }
             Some(_) => None,
-            None if is_octal => integer(sign, &digits, OCTAL),
-            None if digits.starts_with(|c: char| c.is_ascii_digit()) => {
+            None if is_octal => integer(sign, &unsigned, OCTAL),
+            None if unsigned.starts_with(|c: char| c.is_ascii_digit()) => {
                 text.make_ascii_lowercase();
-                decimal(&text, has_only_digits)
+                decimal(&text, is_integer)
             }
             None => None,
         };
@@ -412,7 +412,8 @@ fn join_unindented(lines: &[&str], removed_bytes: usize) -> String {
     lines.iter().map(unindent).collect()
 }
 
-/// Returns the smallest indentation, in bytes, among a heredoc's lines and its closing line.
+/// Returns the smallest indentation, in bytes, among a heredoc's lines and its closing line. A
+/// blank line counts with its whole length, so an empty one makes the result 0.
 fn shared_indentation(lines: &[&str], closing: &str) -> usize {
     let mut shared = indentation(closing);
     for line in lines {

@@ -79,7 +79,7 @@ fn check_bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findin
     // A value of the wrong type has already been reported, and must not cause further errors.
     let is_client = !role.server && !settings.has_wrong_type("server");
     // `bootstrap_expect = 1` means the same as `bootstrap`, so both dev mode and `bootstrap` allow
-    // it.
+    // it, although their messages say `> 0`.
     if expect > 1 && dev {
         findings.rule("'bootstrap_expect > 0' not allowed in dev mode");
     } else if expect > 0 && is_client {

@@ -129,7 +129,8 @@ fn yamux_settings() -> yamux::Config {
     // When yamux reaches its stream limit, it closes the whole connection. Its limit is therefore
     // higher than Tribune's own, which refuses only the new stream.
     let streams_max = 2 * ADDRESS_STREAMS_MAX;
-    // No stream's receive window grows beyond its initial size, because requests are short.
+    // yamux lets a stream's receive window grow only into what is left of the connection's window,
+    // after the initial window of each possible stream. Leave nothing, because requests are short.
     let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
     let mut settings = yamux::Config::default();
     settings

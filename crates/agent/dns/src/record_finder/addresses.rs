@@ -54,6 +54,13 @@ impl<'a> Host<'a> {
         }
     }
 
+    /// Returns `None` for a node, and for an instance that inherits the address of its node.
+    fn instance_address(self) -> Option<&'a str> {
+        self.service
+            .map(|service| &*service.address)
+            .filter(|address| !address.is_empty())
+    }
+
     /// Returns the address with which to answer a question of type `qtype`.
     ///
     /// An A question needs an IPv4 address, and an AAAA question an IPv6 address. The first
@@ -62,17 +69,14 @@ impl<'a> Host<'a> {
     /// 2. a tagged address of the instance,
     /// 3. if the instance has no address, the node's address, and then its tagged addresses.
     ///
-    /// If `is_wan` returns true, the tagged addresses named `wan_*`, which are for other
-    /// datacenters, are preferred.
+    /// If `is_wan` returns true, the tags `wan_*`, which are for other datacenters, come before the
+    /// tags `lan_*`. That affects only the choice among tagged addresses, not the order above.
     ///
     /// For any other `qtype`, or if the registered address is a host name, the registered address
     /// is returned unchanged.
     pub fn data(self, qtype: u16, is_wan: impl FnOnce() -> bool) -> Option<Data> {
-        let own_address = self
-            .service
-            .map(|service| &*service.address)
-            .filter(|address| !address.is_empty());
-        let data = address_data(own_address.unwrap_or(&self.node.address))?;
+        let instance_address = self.instance_address();
+        let data = address_data(instance_address.unwrap_or(&self.node.address))?;
         let service_tagged_addresses = self
             .service
             .and_then(|service| service.tagged_addresses.as_ref());
@@ -82,27 +86,18 @@ impl<'a> Host<'a> {
             _ => return Some(data),
         };
         let has_right_family = has_address(qtype, main_ip);
-        // An instance without an address of its own uses the address of its node. But if the
-        // instance has tagged addresses, such as `lan_ipv4`, one of those may take precedence. So
-        // in that case, search them below even if the node's address is of the requested IP
-        // version.
-        let may_override = own_address.is_none() && service_tagged_addresses.is_some();
-        if has_right_family && !may_override {
+        // A tagged address of the instance overrides an address inherited from its node.
+        let tag_may_override = instance_address.is_none() && service_tagged_addresses.is_some();
+        if has_right_family && !tag_may_override {
             return Some(data);
         }
 
-        let tags: &[&str] = if !is_wan() {
-            &[lan_tag]
-        } else if has_right_family {
-            // The DNS client should get a WAN address. `main_ip`, the registered address of the
-            // instance or its node, may already have been replaced by one when the instance was
-            // fetched from another datacenter.
-            //
-            // The code below prefers any tagged address in `tags` to `main_ip`. So leave out
-            // `lan_tag`, or a tagged LAN address could win over that WAN address.
-            &[wan_tag]
-        } else {
-            &[wan_tag, lan_tag]
+        let tags: &[&str] = match (is_wan(), has_right_family) {
+            (false, _) => &[lan_tag],
+            // The node's address may have been replaced by its WAN address when it was fetched from
+            // another datacenter. A tagged LAN address must not override that.
+            (true, true) => &[wan_tag],
+            (true, false) => &[wan_tag, lan_tag],
         };
         let parse_if_right_family =
             |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
@@ -116,7 +111,7 @@ impl<'a> Host<'a> {
             return Some(Data::Ip(main_ip));
         }
         // An instance that has its own address may not be reachable at its node's addresses.
-        if own_address.is_some() {
+        if instance_address.is_some() {
             return None;
         }
         let node_tagged_addresses = self.node.tagged_addresses.as_ref()?;

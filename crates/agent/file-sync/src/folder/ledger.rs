@@ -56,13 +56,7 @@ impl Ledger {
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
-        // The ledger file records which KV keys were written to disk, and under which KV prefix.
-        // Parse that record. If it is for a prefix other than the configured one, start with an
-        // empty record.
-        //
-        // That is enough if a template renders the keys into a single file, which is simply
-        // overwritten. If each key has its own file, the files of two prefixes would get mixed in
-        // one directory. A further check below returns an error in that case.
+        // What was recorded for another KV prefix does not apply, so start afresh in that case.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
@@ -70,19 +64,12 @@ impl Ledger {
             prefix: prefix.to_owned(),
             ..stored.unwrap_or_default()
         };
+        // The ledger of a directory keeps the key names on lines of their own, outside the JSON.
         if !is_template && let Some((quoted_prefix, names)) = text.split_once('\n') {
             if quoted_prefix != format!("{prefix:?}") {
-                let path = folder.tree.path.display();
-                let other_prefix = quoted_prefix
-                    .get(..PREFIX_BYTES_SHOWN)
-                    .unwrap_or(quoted_prefix);
-                return Err(FolderError(format!(
-                    "{path} holds the files of the prefix {other_prefix}: use another directory, \
-                     or delete {name}"
-                )));
+                return Err(other_prefix_error(folder, &name, quoted_prefix));
             }
-            // The file lists one name per line, and ends with a line of JSON. That line starts with
-            // `/`, so it is not a valid name and is filtered out too.
+            // The line of JSON starts with `/`, so it is not a valid name and is filtered out.
             let valid_names = names.lines().filter(|name| is_valid_file_name(name));
             ledger.keys.names = valid_names.map(str::to_owned).collect();
         }
@@ -104,25 +91,12 @@ impl Ledger {
     }
 
     /// Records the mode and owner of files that are not readable by everyone, so that a file gets
-    /// them back if it is deleted and created again.
+    /// them back if it is deleted and created again. The copy in `folder` is not updated until the
+    /// next `read`.
+    ///
+    /// Of more than `PRIVATE_MAX` entries, those just read from disk win over older ones.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
-        let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // If a synced file is deleted and a later update creates it again, it should get its old
-        // mode and owner back. So we save those for each file in `names`, which so far lists the
-        // files that this update deletes.
-        //
-        // Other programs can delete synced files too. If the configuration sets no file mode, a
-        // private file could then be recreated readable by everyone. So in that case, add all
-        // synced files to `names`.
-        if folder.permissions.mode.is_none() {
-            names.extend(changes.written.keys());
-            // If KV keys are synced to a directory, each key is stored in a file of the same name.
-            // If they are rendered through a template instead, the keys have no files of their own.
-            if !is_for_template(folder) {
-                names.extend(&keys.names);
-            }
-        }
-        let on_disk = names
+        let on_disk = files_to_remember(folder, keys, changes)
             .into_iter()
             .filter_map(|name| Some((name.clone(), file_access(folder, name)?)))
             .collect_map();
@@ -160,15 +134,48 @@ impl Ledger {
         if keys.names != self.keys.names {
             return false;
         }
-        // The ledger also stores `origin`, the id of the cluster that the KV keys came from. If a
-        // key vanishes later, a different id shows that the cluster was rebuilt and may have lost
-        // the key. Without any keys, nothing can be lost, so the ledger counts as up to date
-        // whatever its `origin` is.
+        // `origin` identifies the cluster that the keys came from, and serves to notice when a
+        // rebuilt cluster has lost one. Without keys, none can be lost, so the ledger need not be
+        // rewritten for a new `origin` or for changed files.
         if keys.names.is_empty() {
             return true;
         }
         keys.origin == self.keys.origin && changes.is_empty()
     }
+}
+
+/// Builds the error for a directory whose ledger, the file `name`, is for another KV prefix. The
+/// files of two prefixes would get mixed there. A template needs no such error, because its single
+/// file is simply overwritten.
+fn other_prefix_error(folder: &Folder, name: &str, quoted_prefix: &str) -> FolderError {
+    let path = folder.tree.path.display();
+    let other_prefix = quoted_prefix
+        .get(..PREFIX_BYTES_SHOWN)
+        .unwrap_or(quoted_prefix);
+    FolderError(format!(
+        "{path} holds the files of the prefix {other_prefix}: use another directory, \
+         or delete {name}"
+    ))
+}
+
+/// Returns the names of the files that may be gone by a later update, and whose mode and owner are
+/// therefore worth recording.
+fn files_to_remember<'a>(
+    folder: &Folder,
+    keys: &'a HeldKeys,
+    changes: &'a Changes,
+) -> Vec<&'a String> {
+    let mut names: Vec<&String> = changes.deleted.iter().collect();
+    // Other programs can delete synced files too. Without a configured file mode, a private file
+    // could then be recreated readable by everyone, so include all synced files.
+    if folder.permissions.mode.is_none() {
+        names.extend(changes.written.keys());
+        // The keys that a template reads have no files of their own.
+        if !is_for_template(folder) {
+            names.extend(&keys.names);
+        }
+    }
+    names
 }
 
 /// Returns true if `folder` receives a single file rendered from a template, and false if it
@@ -180,6 +187,7 @@ fn is_for_template(folder: &Folder) -> bool {
 
 /// True if `name` is a plain relative path inside a directory.
 fn is_valid_file_name(name: &str) -> bool {
+    // `check_names` takes whole files, so give the name some content.
     let one_empty_file = [(name.to_owned(), Bytes::new())];
     check_names(&one_empty_file.into()).is_ok()
 }

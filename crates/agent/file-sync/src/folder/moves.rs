@@ -26,8 +26,7 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 const SINGLE_SYNCS_MAX: usize = 64;
 /// The path of the synced directory itself. All other paths are relative to it.
 const ROOT: &str = "";
-/// The name of the hidden file that lists the renames of an update. While the renames are under
-/// way, the file is called `INTENT` instead, so that a crash leaves a sign to roll back.
+/// The file name of the list of moves, while the synced files are all old or all new.
 const PLAN: &str = "plan";
 /// The file name of the list of moves, while old and new files may be mixed.
 const INTENT: &str = "intent";
@@ -35,7 +34,8 @@ const INTENT: &str = "intent";
 /// What an update does to one path in the synced directory. Each action is carried out by renaming,
 /// so that it can be rolled back. For example, `Delete` moves the file into a hidden directory.
 ///
-/// If a path has several actions, they run in the order of these variants.
+/// Moves are sorted by path, and then in the order of these variants. `Moves::plan` makes one
+/// exception, for paths whose spelling changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Action {
     Delete,
@@ -54,18 +54,20 @@ pub(super) struct Moves<'a> {
 impl<'a> Moves<'a> {
     /// Works out the renames that carry out `changes`. Nothing is written yet.
     pub fn plan(folder: &'a Folder, changes: &Changes) -> Result<Moves<'a>, FolderError> {
-        // Existing paths that must make way for a new path, because the file system cannot tell the
-        // two apart. An example is `DB` when `db` is added.
+        // `respelled` maps a new path to an existing one that the file system cannot tell apart
+        // from it, such as `db` to `DB`. The existing one must make way.
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
         for path in &changes.deleted {
-            // A deleted file needs no move of its own if it makes way for a new path anyway. That
-            // happens if the file or a directory above it is in `old_spellings`, or if a new file
-            // takes the place of a directory above it.
-            let is_moved_anyway = paths(path).any(|path| old_spellings.contains(path))
-                || parents(path).any(|parent| changes.written.contains_key(parent));
-            if !is_moved_anyway && is_non_directory(folder, path)? {
+            // A deleted file needs no move of its own in these two cases.
+            let goes_with_old_spelling = paths(path).any(|path| old_spellings.contains(path));
+            if goes_with_old_spelling {
+                continue;
+            }
+            let file_replaces_parent =
+                parents(path).any(|parent| changes.written.contains_key(parent));
+            if !file_replaces_parent && is_non_directory(folder, path)? {
                 moves.insert((path.clone(), Action::Delete));
             }
         }
@@ -96,6 +98,7 @@ impl<'a> Moves<'a> {
     }
 
     fn prepare_and_move(&self, changes: &Changes) -> Result<(), FolderError> {
+        // This ends by renaming the list from `PLAN` to `INTENT`.
         self.prepare(changes)?;
         let is_back = false;
         for number in 0..self.all.len() {
@@ -162,30 +165,42 @@ impl<'a> Moves<'a> {
         }
 
         let syncs_each = changes.written.len() <= SINGLE_SYNCS_MAX;
-        for (number, (name, action)) in self.all.iter().enumerate() {
-            let [new, old] = self.new_and_old_paths(number, name);
+        for (number, (path, action)) in self.all.iter().enumerate() {
+            let [new, old] = self.new_and_old_paths(number, path);
             if *action == Action::Replace {
-                self.keep_old(name, &old)
-                    .map_err(|error| tree.failure(name, &error))?;
+                self.keep_old(path, &old)
+                    .map_err(|error| tree.failure(path, &error))?;
             }
-            if *action == Action::Delete {
-                continue;
-            }
-            // `0` follows `/` in ASCII, so this range covers all files below the directory `name`.
-            let below = changes
-                .written
-                .range(format!("{name}/")..format!("{name}0"));
-            let files = changes.written.get_key_value(name).into_iter().chain(below);
-            for (file, content) in files {
-                let staged = file.replacen(name, &new, 1);
-                self.stage_file(&staged, file, content, &new, syncs_each)
-                    .map_err(|error| tree.failure(file, &error))?;
+            if *action != Action::Delete {
+                self.stage_path(changes, path, &new, syncs_each)?;
             }
         }
         if !syncs_each {
             self.sync_file_systems()?;
         }
         self.rename_list(PLAN, INTENT)
+    }
+
+    /// Writes what will become `path` to the temporary path `new`: a single file, or a directory
+    /// with all of its files.
+    fn stage_path(
+        &self,
+        changes: &Changes,
+        path: &str,
+        new: &str,
+        syncs_each: bool,
+    ) -> Result<(), FolderError> {
+        // `0` follows `/` in ASCII, so this range covers all files below the directory `path`.
+        let below = changes
+            .written
+            .range(format!("{path}/")..format!("{path}0"));
+        let files = changes.written.get_key_value(path).into_iter().chain(below);
+        for (file, content) in files {
+            let staged = file.replacen(path, new, 1);
+            self.stage_file(&staged, file, content, new, syncs_each)
+                .map_err(|error| self.folder.tree.failure(file, &error))?;
+        }
+        Ok(())
     }
 
     /// Creates `hidden`, the subdirectory that holds the temporary files for `directory`. If
@@ -202,18 +217,18 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Writes the new content of the file `name` to the temporary path `staged`. `new` is the
+    /// Writes the new content of `file` to the temporary path `staged`. `new` is the
     /// temporary path that will later be renamed into place. That is `staged` itself, or a
     /// directory above it if a whole new directory is being added.
     fn stage_file(
         &self,
         staged: &str,
-        name: &str,
+        file: &str,
         content: &[u8],
         new: &str,
         syncs_each: bool,
     ) -> io::Result<()> {
-        let written = self.folder.write_new(staged, name, content)?;
+        let written = self.folder.write_new(staged, file, content)?;
         // Unless each file is synced, the whole file system is synced later. On some operating
         // systems (`NEEDS_WRITE_OUT`), that covers only files that were flushed with `write_out`.
         let is_left_to_later_sync = !syncs_each && !NEEDS_WRITE_OUT;
