@@ -1,7 +1,7 @@
 //! The agent writes each service and check to the catalog with the token that registered it, so
 //! that the servers authorise it again, and nobody borrows the agent's own token.
 //!
-//! An *item* is the node, a service or a check. A write that ACLs deny gets two more chances:
+//! An *item* is the node, a service or a check. A write that ACLs deny is retried in two ways:
 //! - A *repeat* writes a few denied items every few seconds (`on_retry_due`).
 //! - An early *full sync*, which compares all items with the catalog, writes all (`retry_denied`).
 //!
@@ -26,16 +26,14 @@ use crate::timers::timer_queue::Timer;
 
 /// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
 /// doubles the wait, up to the usual interval between full syncs.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
+const EARLY_SYNC_WAIT: Duration = Duration::from_secs(1);
 /// The wait before an early full sync doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 16;
 /// The pause before catalog writes that ACLs have denied are repeated, not counting jitter. The
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// The agent periodically retries the catalog writes that ACLs have denied. One round retries at
-/// most this many services and checks, to limit the load on the servers. The others get their turn
-/// in later rounds.
+/// One round of repeats writes at most this many denied items, to limit the load on the servers.
 const REPEATED_ITEMS_MAX: usize = 16;
 
 /// The tokens for writes to the catalog.
@@ -54,11 +52,11 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The members of `denied` whose catalog write is being retried right now by the periodic
-    /// timer. If ACLs deny the retry too, the agent does not log the denial again.
+    /// The members of `denied` whose catalog write is being repeated right now. An item leaves this
+    /// set when that write succeeds, when a full sync retries all denied items, or when
+    /// `anti_entropy` handles another denial, which it does not log again.
     pub repeated: SortedSet<Item>,
-    /// Catalog writes that ACLs have denied are retried in rounds, a few at a time. This is the
-    /// service, check or node that was retried last. The next round starts after it.
+    /// The denied item whose catalog write was repeated last. The next round starts after it.
     pub last_repeated: Option<Item>,
     /// How many full syncs were scheduled early because ACLs denied a write. Each one doubles the
     /// wait before the next. The count is reset only when a successful write empties `denied`, or
@@ -201,12 +199,11 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 }
 
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
-/// check), and schedules a repeat and an early full sync.
+/// check). Schedules an early full sync, and also a repeat if the item qualifies for one.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // Retry a denied write periodically, because an operator may fix the ACL policy. But an agent
+    // Repeat a denied write periodically, because an operator may fix the ACL policy. But an agent
     // may deliberately run without a token, and let the servers maintain its node in the catalog.
-    // So a write without a token is retried only if it is for a service or check that is registered
-    // with this agent.
+    // So a write without a token is repeated only for a registered service or check.
     let has_token = !state.tokens.of_write.is_anonymous();
     if has_token || is_registered(state, item) {
         state.tokens.denied.insert(item.clone());
@@ -218,7 +215,7 @@ pub(crate) fn note_denied(state: &mut State, item: &Item) {
 /// Schedules an early full sync after a denied write. The wait doubles from one to the next.
 fn bring_full_sync_forward(state: &mut State) {
     let doublings = state.tokens.retries.min(DOUBLINGS_MAX);
-    let wait = RETRY_FIRST * 2_u32.saturating_pow(doublings);
+    let wait = EARLY_SYNC_WAIT * 2_u32.saturating_pow(doublings);
     let is_brought_forward = full_sync_within(state, wait);
     if is_brought_forward {
         state.tokens.retries += 1;
@@ -279,7 +276,7 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
     // policy. Start a full sync soon, because other denied writes may succeed too.
     let was_repeat = tokens.repeated.remove(item);
     if was_repeat {
-        full_sync_within(state, RETRY_FIRST);
+        full_sync_within(state, EARLY_SYNC_WAIT);
     }
 }
 
@@ -290,7 +287,7 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
 /// Only the service is written at that point, so the full sync has to write the check.
 pub(crate) fn retry_denied_soon(state: &mut State) {
     if !state.tokens.denied.is_empty() {
-        full_sync_within(state, RETRY_FIRST);
+        full_sync_within(state, EARLY_SYNC_WAIT);
     }
 }
 

@@ -210,7 +210,7 @@ impl AgentCore {
     }
 
     /// True if the catalog write under way is only a periodic repeat of items that ACLs have denied
-    /// before, so that another denial need not be reported.
+    /// before, so that another denial need not be reported. Also true if no write is under way.
     pub fn is_repeating_denied(&self) -> bool {
         self.state
             .sync
@@ -332,7 +332,7 @@ impl AgentCore {
         // journal on disk. Comparing them afterwards shows what the request has changed.
         let catalog_changes_before = state.sync.touches;
         let put = state.journal.put;
-        let waits_for_catalog = matches!(request, Request::SyncNow);
+        let is_sync_request = matches!(request, Request::SyncNow);
         // Services and checks from configuration files need not be saved before the reply, because
         // each start reads those files again.
         let waits_for_disk = !matches!(request, Request::Declare(_));
@@ -354,12 +354,14 @@ impl AgentCore {
             saved_changes_needed: None,
         };
         let changes_catalog = state.sync.touches != catalog_changes_before;
-        if waits_for_catalog || changes_catalog {
+        let waits_for_catalog = is_sync_request || changes_catalog;
+        if waits_for_catalog {
             // The agent pauses its catalog writes after a failure. End that pause, because the
             // client expects to find its change in the catalog after the reply. This is safe even
             // if another agent has our node name: this agent then reads the catalog before writing,
             // and pauses again.
             state.sync.is_held = false;
+            // An item that was already queued keeps its position, so wait for the whole queue.
             waiting.catalog_position = Some(state.sync.last_position);
         }
         if waits_for_disk && state.journal.put != put {
@@ -471,10 +473,13 @@ fn carry_out(state: &mut State, request: Request) -> Result<(), RequestError> {
             token,
         } => maintenance::maintain(state, service, enable, reason, token),
         Request::ProbeNow(service) => {
+            // Run the service's critical TCP checks without waiting for their interval.
             check::run::hurry(state, &service);
             Ok(())
         }
         Request::Proxies(facts) => {
+            // A note says what is wrong with a proxy's configuration, and appears in the output of
+            // its checks. So probe the proxies whose note has changed.
             check::run::renew_notes(state, &facts.notes);
             state.proxies = facts;
             Ok(())

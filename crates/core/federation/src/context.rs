@@ -3,11 +3,8 @@
 //!
 //! A scope is a set of data that is copied as a unit: the ACL data (`Access`), the configuration
 //! entries (`Entries`), or the keys under a prefix. A stream is the stored record of copying one
-//! scope from another datacenter. A claim announces that a datacenter was promoted to primary.
-//!
-//! Token replication has three levels: `has_all_tokens` is this server's setting, `lacks_tokens`
-//! says that it is off for the datacenter, and `has_only_some_tokens` that tokens may be missing. A
-//! secondary that `has_own_tokens` replicates no ACL data at all.
+//! scope from another datacenter. A claim announces that a datacenter was promoted to primary, and
+//! its `term` counts the promotions so far.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -123,7 +120,8 @@ impl<'a> ServerContext<'a> {
     /// token replication is turned on, tokens are still missing until it has fetched all of them
     /// once.
     pub(crate) fn has_only_some_tokens(self) -> bool {
-        if self.lacks_tokens() {
+        let is_token_replication_off = self.lacks_tokens();
+        if is_token_replication_off {
             return true;
         }
         // Tokens may be missing from a time when token replication was off. A former primary misses
@@ -142,8 +140,11 @@ impl<'a> ServerContext<'a> {
         // It is normal for a promotion to override a setting that was loaded before it. So warn
         // only if the servers loaded the setting after the latest promotion, and neither have made
         // this datacenter the primary nor are about to.
-        let is_loaded_after_promotion = ownership.configured_in == self.claim()?.term;
-        let has_effect = self.is_primary() || ownership.is_taking_over;
+        let promotions_when_loaded = ownership.configured_in;
+        let promotions_now = self.claim()?.term;
+        let is_loaded_after_promotion = promotions_when_loaded == promotions_now;
+        let is_becoming_primary = ownership.is_taking_over;
+        let has_effect = self.is_primary() || is_becoming_primary;
         let is_ignored = is_loaded_after_promotion && !has_effect;
         if !is_ignored {
             return None;
@@ -167,11 +168,11 @@ impl<'a> ServerContext<'a> {
                 .contains_key(&CopyScope::Access)
     }
 
-    /// Returns each set of data that this datacenter replicates (ACLs, configuration entries or a
-    /// key prefix), with the datacenter that it comes from. The replication settings in the Raft
-    /// state override this server's configuration.
+    /// Returns each set of data that this datacenter replicates now (ACLs, configuration entries or
+    /// a key prefix), with the datacenter that it comes from. So the stored streams override this
+    /// server's configuration, whereas `update` derives the next streams from that configuration.
     ///
-    /// Unlike `update`, this also lists the ACL data of a secondary that manages its own tokens.
+    /// The ACL data is listed even for a secondary that manages its own tokens.
     pub fn sources(self) -> BTreeMap<CopyScope, String> {
         let mut sources = BTreeMap::new();
         if !self.is_primary() {

@@ -1,9 +1,11 @@
 //! Describes, for operators, the rows in which a copy differs from its source.
 //!
-//! A copy is the data that this datacenter replicates from another one, its source. Each differing
-//! row is recorded as a conflict. An operator must settle it by choosing a version, unless it is
-//! only a revoked token that the primary has yet to delete. A source is foreign if it shares no
-//! history of writes with the copy.
+//! A copy is the data that this datacenter ("here") replicates from another one, its source
+//! ("there"). For ACLs and configuration entries, the source is the primary. A source is foreign if
+//! it shares no history of writes with the copy.
+//!
+//! Each differing row is recorded as a conflict. An operator must settle it by choosing a version,
+//! unless it is only a revoked token that the primary has yet to delete.
 
 use std::fmt::Display;
 
@@ -141,18 +143,17 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
         .streams()
         .get(scope)
         .is_some_and(|stream| stream.is_foreign);
-    if !was_primary || !is_source_foreign {
-        return false;
-    }
-    // Older versions of Tribune do not record which writes they have replicated. If this datacenter
-    // has such a record for this data, then an older version is not the reason why it fails to
-    // recognize the primary.
-    if copies.has_learned(scope) {
-        return false;
-    }
-    // Each differing row is recorded as a conflict, so no conflict means that the tokens match.
+    // Older versions of Tribune do not record which writes they have replicated. With such a
+    // record, an older version cannot be the reason why the primary is not recognized.
+    let lacks_history = !copies.has_learned(scope);
+    was_primary && is_source_foreign && lacks_history && has_same_anonymous_token(view)
+}
+
+/// Returns true if the anonymous ACL token is the same in the copy and in the source. Each
+/// differing row is recorded as a conflict, so no conflict means that the tokens match.
+fn has_same_anonymous_token(view: &View) -> bool {
     let anonymous_token = RowId::acl(AclKind::Token, ANONYMOUS_ID);
-    copies.conflict(&anonymous_token).is_none()
+    view.copies().conflict(&anonymous_token).is_none()
 }
 
 /// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. A status message names
@@ -190,28 +191,18 @@ pub fn list(
     let mut differences = Differences::default();
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
-            // The conflict record keeps the version that has lost. That is the source's, unless
-            // ours was `Replaced`.
-            let in_effect = view.copied_row(id).map(|stored| stored.row);
-            let in_effect = in_effect.as_ref();
-            let losing = conflict.other.as_ref().map(|other| &other.row);
+            let stored = view.copied_row(id).map(|versioned| versioned.row);
+            let stored = stored.as_ref();
+            // The conflict record saves the version that is not stored: the source's, unless the
+            // copy's was `Replaced`.
+            let saved = conflict.other.as_ref().map(|other| &other.row);
             let (copy_row, source_row) = match conflict.kind {
-                ConflictKind::OnlyHere => (in_effect, None),
-                ConflictKind::OnlyThere => (None, losing),
-                ConflictKind::Differs => (in_effect, losing),
-                ConflictKind::Replaced => (losing, in_effect),
+                ConflictKind::OnlyHere => (stored, None),
+                ConflictKind::OnlyThere => (None, saved),
+                ConflictKind::Differs => (stored, saved),
+                ConflictKind::Replaced => (saved, stored),
             };
-            let state = match conflict.kind {
-                ConflictKind::OnlyHere => "only in the copy",
-                // Only the source datacenter has this row. If the two datacenters have no past
-                // writes in common (`is_foreign`), the row was never replicated to us. Otherwise,
-                // it is missing because it was deleted here.
-                ConflictKind::OnlyThere if stream.is_foreign => "only in the source",
-                ConflictKind::OnlyThere => "deleted in the copy",
-                ConflictKind::Differs => "the copy keeps its version",
-                ConflictKind::Replaced if source_row.is_none() => "deleted by the source",
-                ConflictKind::Replaced => "replaced by the source",
-            };
+            let state = describe_state(conflict, source_row, stream.is_foreign);
             let sides = Sides {
                 id,
                 state,
@@ -225,6 +216,24 @@ pub fn list(
 
     add_pending_revocations(&mut differences, view, permissions, is_wanted);
     differences
+}
+
+/// Returns the phrase that tells an operator how a row differs between the copy and the source.
+fn describe_state(
+    conflict: &Conflict,
+    source_row: Option<&CopiedRow>,
+    is_source_foreign: bool,
+) -> &'static str {
+    match conflict.kind {
+        ConflictKind::OnlyHere => "only in the copy",
+        // A row of a foreign source was never replicated to the copy. With any other source, the
+        // row is missing because it was deleted in the copy.
+        ConflictKind::OnlyThere if is_source_foreign => "only in the source",
+        ConflictKind::OnlyThere => "deleted in the copy",
+        ConflictKind::Differs => "the copy keeps its version",
+        ConflictKind::Replaced if source_row.is_none() => "deleted by the source",
+        ConflictKind::Replaced => "replaced by the source",
+    }
 }
 
 /// Lists the tokens that were revoked here, but that the primary has yet to delete.
@@ -306,14 +315,14 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 /// Returns the kind (such as `key`) and the name of a row that differs between this datacenter and
 /// the one that it replicates from.
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
-    let in_effect = view.copied_row(id);
-    let losing = conflict.other.as_ref();
+    let stored = view.copied_row(id);
+    let saved = conflict.other.as_ref();
     // An ACL object may have a different name in each of the two datacenters. Prefer the name in
-    // this datacenter's version, which is the losing one if replication has `Replaced` it.
+    // this datacenter's version, which is the saved one if replication has `Replaced` it.
     let preferred = if conflict.kind == ConflictKind::Replaced {
-        losing.or(in_effect.as_ref())
+        saved.or(stored.as_ref())
     } else {
-        in_effect.as_ref().or(losing)
+        stored.as_ref().or(saved)
     };
     name_of(id, preferred.map(|versioned| &versioned.row))
 }

@@ -328,7 +328,8 @@ pub fn catch_up(
 fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyProgress {
     // If we skipped a write to keep a local edit, do not record that we have the peer's writes.
     // Otherwise the peer would take our row for a later edit and silently discard its own, instead
-    // of letting an operator choose.
+    // of letting an operator choose. The record is empty rather than `None`, which would stand for
+    // an unrelated cluster.
     let no_writes = Lineage::default();
     let learned = if skips_writes {
         Some(no_writes)
@@ -347,16 +348,21 @@ fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyPr
 /// Returns true if `cursor`, our position in another datacenter's log, has reached `target`.
 /// `query` is the request that returned `target`, and holds the cursor at that time.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // Two log indexes can be compared only if they refer to the same log. That is certain if they
-    // have the same `epoch`, which changes with each election or restore.
-    //
-    // Otherwise they must at least have the same `era`, which changes only with a restore or a
-    // recovery. That alone is not enough, because servers that start from old disk images can lose
-    // entries and reuse their indexes. So `cursor` must also have moved since `query` was sent. It
-    // then comes from a recent reply, and refers to the log as it is now.
-    let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
-    let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
-    is_comparable && cursor.index >= target.index
+    is_same_log(cursor, query, target) && cursor.index >= target.index
+}
+
+/// Returns true if `cursor` and `target` refer to the same log, so that their indexes can be
+/// compared. An *epoch* of a log ends with each election or restore. An *era* spans elections, and
+/// ends only with a restore or a recovery.
+fn is_same_log(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
+    if cursor.epoch == target.epoch {
+        return true;
+    }
+    // The same era alone is not enough, because servers that start from old disk images can lose
+    // entries and reuse their indexes. But a cursor that has moved since `query` was sent comes
+    // from a recent reply, and so refers to the log as it is now.
+    let is_cursor_recent = Some(cursor) != query.after;
+    is_cursor_recent && cursor.era() == target.era()
 }
 
 /// Builds the announcement that this datacenter is the new primary. The other datacenters read it
@@ -394,12 +400,15 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         is_taking_over,
         ..context.ownership()
     };
+    // A former primary goes on replicating all ACL tokens, whatever its settings say.
     ownership.was_primary |= context.is_primary();
     // `claim.term` counts promotions, and `configured_in` is that count when our
     // `primary_datacenter` setting (`configured`) was last known to be current. If the first
     // promotion that we hear of agrees with the setting, the setting is current. Without this
     // record, the operator's next edit could look older than the latest promotion, and be ignored.
-    if context.claim().is_none() && claim.primary == ownership.configured {
+    let is_first_known_promotion = context.claim().is_none();
+    let agrees_with_setting = claim.primary == ownership.configured;
+    if is_first_known_promotion && agrees_with_setting {
         ownership.configured_in = claim.term;
     }
     Some(context.reconcile(ownership))

@@ -107,20 +107,22 @@ impl OwnershipReconciler {
             self.survey_pause = Duration::ZERO;
         }
 
-        // Ask the other datacenters at once who the primary is if this server has just started, or
-        // if this datacenter has just begun to become the primary.
-        let Some(surveyed_at) = self.surveyed_at else {
-            return ReconcileStep::Survey;
-        };
-        if is_taking_over && self.takeover_wait_since.is_none() {
-            return ReconcileStep::Survey;
-        }
-        let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
-        if needs_survey && context.now >= surveyed_at + pause {
+        if self.is_survey_due(context.now, needs_survey, is_taking_over) {
             ReconcileStep::Survey
         } else {
             ReconcileStep::Idle
         }
+    }
+
+    /// Returns true if the other datacenters must be asked now who the primary is. The first survey
+    /// after this server's start, and the first of a takeover, do not wait for the pause.
+    fn is_survey_due(&self, now: Duration, needs_survey: bool, is_taking_over: bool) -> bool {
+        let Some(surveyed_at) = self.surveyed_at else {
+            return true;
+        };
+        let is_first_of_takeover = is_taking_over && self.takeover_wait_since.is_none();
+        let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
+        is_first_of_takeover || (needs_survey && now >= surveyed_at + pause)
     }
 
     /// Chooses the next action once the other datacenters have reported who they think the primary
@@ -199,7 +201,8 @@ impl OwnershipReconciler {
     ) -> bool {
         // We have missed a promotion if WAN gossip advertises a newer one than our Raft state has.
         // If our Raft state has none, any advertised promotion counts as newer.
-        let is_announcement_newer = announced > context.claim().map(rank);
+        let recorded = context.claim().map(rank);
+        let is_announcement_newer = announced > recorded;
         if self.has_unrecorded_claim(context) || is_announcement_newer {
             return true;
         }
@@ -216,7 +219,7 @@ impl OwnershipReconciler {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
         // Before it becomes the primary, this datacenter has `CATCH_UP_TIME_MAX` to fetch the
         // others' last changes. It fetches nothing while `obstacle` reports a problem. So keep
-        // restarting the timer until then, or the time could run out before the first attempt.
+        // restarting the timer meanwhile, or the time could run out before the first attempt.
         if self.obstacle.is_some() || self.takeover_wait_since.is_none() {
             self.takeover_wait_since = Some(context.now);
         }
@@ -231,7 +234,7 @@ impl OwnershipReconciler {
     /// Returns true while a takeover waits for the old primary to answer, so that its latest writes
     /// are not lost when it is only briefly unreachable.
     fn awaits_old_primary(&self, context: ServerContext<'_>, peers: &[Peer]) -> bool {
-        let wait_max = if is_promoted(context) {
+        let wait_max = if is_chosen_by_promote_command(context) {
             CATCH_UP_TIME_MAX
         } else {
             REJOIN_TIME
@@ -262,7 +265,8 @@ fn catch_up_sources(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
     // The other secondaries may have writes that we lack, so fetch from them too. That is
     // unnecessary if `operator promote` has made the old primary step down, and we can still fetch
     // all its writes.
-    let is_orderly_handover = is_promoted(context) && has_primary_answered(context, peers);
+    let is_orderly_handover =
+        is_chosen_by_promote_command(context) && has_primary_answered(context, peers);
     if !is_orderly_handover {
         for (name, status) in related_peers(context, peers) {
             if name != context.primary() && status.is_in_step {
@@ -278,8 +282,9 @@ fn has_primary_answered(context: ServerContext<'_>, peers: &[Peer]) -> bool {
 }
 
 /// True if the latest `operator promote` that is known here chose this datacenter as the new
-/// primary.
-fn is_promoted(context: ServerContext<'_>) -> bool {
+/// primary. If not, a takeover comes from an edit of `primary_datacenter`. It then waits less long
+/// for the old primary, and must itself check for missing tokens and unsettled rows.
+fn is_chosen_by_promote_command(context: ServerContext<'_>) -> bool {
     context
         .claim()
         .is_some_and(|claim| claim.primary == context.name())
@@ -289,7 +294,7 @@ fn is_promoted(context: ServerContext<'_>) -> bool {
 /// has not replicated all global tokens and another datacenter has.
 fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> {
     let may_miss_tokens = context.settings.has_acl && context.has_only_some_tokens();
-    if !may_miss_tokens || is_promoted(context) {
+    if !may_miss_tokens || is_chosen_by_promote_command(context) {
         return None;
     }
     let (other, _) = related_peers(context, peers).find(|(_, status)| status.has_all_tokens)?;
@@ -314,7 +319,7 @@ fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
         let mut conflicts = context.view.copies().conflicts(&scope);
         conflicts.any(|(_, conflict)| conflict.kind == ConflictKind::Replaced)
     };
-    if is_promoted(context) || !context.owned_scopes().any(has_replaced_rows) {
+    if is_chosen_by_promote_command(context) || !context.owned_scopes().any(has_replaced_rows) {
         return None;
     }
     Some(format!(
@@ -405,10 +410,8 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // Suppose that the new value of `primary_datacenter` names a former primary. If there was
-        // at most one promotion since the setting last changed, the operator must want to switch
-        // back. If there were several, the operator may have written the value to match an earlier
-        // promotion, and the servers are only loading it now.
+        // After at most one promotion, naming a former primary means that the operator wants to
+        // switch back. After several, the value may have been written to match an earlier one.
         let promotions_since_last_edit = claim.term.saturating_sub(ownership.configured_in);
         let has_several_promotions = promotions_since_last_edit > 1;
         has_several_promotions && claim.former.contains(configured)

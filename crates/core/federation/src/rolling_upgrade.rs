@@ -4,7 +4,7 @@
 //!
 //! A *scope* is the set of rows that is copied: configuration entries, the keys under a prefix, or
 //! ACLs (`Access` with global tokens, `Policies` without). An *origin* identifies the cluster from
-//! which rows were copied. Only keys need a record of it: ACLs and entries use replicated data.
+//! which rows were copied. For keys it is saved separately. Other scopes read it from their data.
 //!
 //! Invariant: rows are deleted or replaced only for the cluster that they were copied from. For
 //! keys, a restored source is assumed to be that cluster, because a restore may change its id.
@@ -79,10 +79,13 @@ fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
 
-/// A row that replication must change: `old` is the local row, and `new` is what it must become.
+/// A row that replication must change.
 struct Change {
     id: RowId,
+    /// The local row, if there is one.
     old: Option<CopiedRow>,
+    /// What the local row must become. `None` deletes it, because the source lacks the row,
+    /// `should_copy` rejects it, or the source has reused a token's id for a different token.
     new: Option<CopiedRow>,
 }
 
@@ -103,7 +106,8 @@ pub fn plan(
     // An unrelated cluster must not overwrite our rows, but a snapshot restore can change a
     // cluster's id. So a restored source that we have replicated from before counts as the same
     // cluster. This accepts a small risk, so that replication survives a legitimate restore.
-    let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
+    let has_copied_before = || !origins(context.view, scope, source).is_empty();
+    let may_have_new_id = answer.is_restored && has_copied_before();
     if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
             .iter()
@@ -147,7 +151,10 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
 }
 
 /// Compares all local rows in `scope` with the source datacenter's rows in `answer`, and returns
-/// those that differ.
+/// those that differ. Each row passes three stages:
+/// 1. `should_copy` drops the source's rows that are not wanted here.
+/// 2. `row_to_store` fills in a token's hidden secret.
+/// 3. `must_apply` drops rows that are equal, or that must stay as they are.
 fn differing_rows(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -199,11 +206,14 @@ fn row_to_store(
     if !has_hidden_secret(row) {
         return Ok(Some(row.clone()));
     }
-    let is_token_replication_on = !context.lacks_tokens();
-    if is_token_replication_on {
+    if is_token_replication_on(context) {
         return Err(CopyError::HiddenSecrets);
     }
     Ok(with_secret(context, row))
+}
+
+fn is_token_replication_on(context: ServerContext<'_>) -> bool {
+    !context.lacks_tokens()
 }
 
 /// Returns true if `token`, which was read from the source datacenter, should be stored in this
@@ -212,8 +222,7 @@ fn row_to_store(
 fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
     let is_wanted = match context.view.acl().get(AclKind::Token, &token.id) {
         Some(stored) => stored.is_global(),
-        // We do not have this token yet. Copy it only if token replication is on.
-        None => !context.lacks_tokens(),
+        None => is_token_replication_on(context),
     };
     is_wanted && token.is_global()
 }

@@ -65,6 +65,8 @@ pub fn route(
     if context.is_primary() {
         return Route::Here;
     }
+    // The first matching arm wins: bootstraps, a server's own tokens, secondaries that replicate no
+    // ACLs, global objects, and finally local ones.
     match acl_command {
         // A promotion has moved the primary away from the datacenter that `primary_datacenter`
         // names. So this refusal names the actual primary, and not that outdated setting.

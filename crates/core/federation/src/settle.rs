@@ -122,7 +122,7 @@ pub fn choose(
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
-        let needs_row_names = guards_source && may_be_promoted_early(context.view, scope);
+        let is_source_unrecognized = guards_source && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
             // The operator's request may refer to a row either as `kind/name` or just by its name.
             // Accept both.
@@ -144,12 +144,10 @@ pub fn choose(
                 skipped_token_error = Some(refusal);
                 continue;
             }
-            let is_deleted_by_source =
-                conflict.kind == ConflictKind::Replaced && context.view.copied_row(id).is_none();
-            if guards_source && is_deleted_by_source {
+            if guards_source && is_deleted_by_source(context, id, conflict) {
                 return Err(SettleError::Deleted(row_label));
             }
-            if needs_row_names {
+            if is_source_unrecognized {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
             }
             unmatched_names.retain(|name| **name != row_label && **name != row_name);
@@ -164,6 +162,12 @@ pub fn choose(
         Some(refusal) if chosen.is_empty() => Err(refusal),
         _ => Ok(chosen),
     }
+}
+
+/// Returns true if the source datacenter has deleted a conflicting row. In that case the source's
+/// state is the one stored here, and it has no such row.
+fn is_deleted_by_source(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> bool {
+    stored_side(conflict) == Side::Source && context.view.copied_row(id).is_none()
 }
 
 /// Before the ACL rows in `chosen` are written to the primary datacenter, checks that it also gets
@@ -226,6 +230,9 @@ fn unchosen_links(
 /// Before our rows in `chosen` are written to the source datacenter, checks that a third
 /// datacenter, `peer`, has not replicated further than we have.
 ///
+/// `head.lineage` lists the writes that `peer` has seen, by *epoch*: a part of some cluster's log
+/// between two elections or restores. An *era* spans the epochs between restores or recoveries.
+///
 /// # Errors
 /// Fails if `peer` has received writes that we have missed, because our versions may then be
 /// outdated.
@@ -247,9 +254,8 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // Each `epoch` is a part of some cluster's log, between two elections or restores, in which
-        // `peer` is ahead of us. Skip the part that we are still replicating, because its writes
-        // have just not reached us yet.
+        // Skip the epoch that we are still replicating, because its writes have just not reached us
+        // yet.
         if Some(epoch) == current_epoch {
             continue;
         }
@@ -463,6 +469,7 @@ fn with_free_name(
     }
     // Our tables include the rows replicated from the primary, so they show which names it uses.
     let name_holder = context.view.acl().conflicting_row(acl_row);
+    // A holder of the name that is chosen too is replaced there by our version, or deleted.
     let is_name_free =
         name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id)));
     if is_name_free {

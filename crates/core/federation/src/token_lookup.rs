@@ -17,8 +17,8 @@ use crate::context::command;
 /// The next step in looking up an unknown token.
 #[derive(Debug)]
 pub enum Lookup {
-    /// There is nothing more to do. The token is already in this datacenter, or will never be
-    /// replicated from the primary.
+    /// There is nothing more to do: the token is already here, the primary does not have it, or it
+    /// must not be stored, for example because it may have been revoked.
     Done,
     /// Wait for replication from the primary, which will deliver the unknown token or a policy that
     /// the token needs.
@@ -43,9 +43,7 @@ pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
     is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
-/// A client has presented an ACL token that is unknown here, and we have asked the primary
-/// datacenter for it. Given the primary's `answer`, decides whether to store the token, wait, ask
-/// again or stop.
+/// Decides what to do with an unknown ACL token, given the primary datacenter's `answer` about it.
 pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     let copies = context.view.copies();
     let Some(token) = answer.rows.first() else {
@@ -72,14 +70,9 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Done;
     }
 
-    // We have fetched an unknown token from the primary. Before storing it, the code below checks
-    // that our ACL replication has reached the token's last change, because we might otherwise lack
-    // the token's policies. `cursor` is the position in the primary's log that replication has
-    // reached.
-    //
-    // Log positions can be compared only if they have the same `epoch`, which changes with each
-    // election or restore. So wait if the cursor and the primary's answer are from different
-    // epochs.
+    // The token must not be stored before replication has reached its last change, or its policies
+    // may be missing. That can be checked only with a cursor from the epoch of the primary's
+    // answer.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -87,20 +80,21 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     else {
         return Lookup::Wait;
     };
-    // Wait if replication has not yet reached the primary's last write to this token. Until then,
-    // this datacenter may lack policies that the token links to.
+    // A change of the token from another epoch precedes the current one, so the cursor is past it.
     let changed_at = token.version.changed;
-    if changed_at.epoch == cursor.epoch && changed_at.index > cursor.index {
+    let is_replication_behind = changed_at.epoch == cursor.epoch && changed_at.index > cursor.index;
+    if is_replication_behind {
         return Lookup::Wait;
     }
 
-    // A client has presented a token that we do not have, so we fetched it from the primary
-    // datacenter. The check above has shown that replication is not simply late in delivering the
-    // token. So if this datacenter replicates all tokens, replication has skipped or removed this
-    // one. For example, the token may have been revoked just after the primary answered us. Do not
-    // bring it back.
+    // Replication is not late. So if it covers all tokens, it has skipped or removed this one, for
+    // example after a revocation just after the primary answered. Do not bring the token back.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
-    if replicates_all_tokens || is_id_in_use(context, &id) {
+    if replicates_all_tokens {
+        return Lookup::Done;
+    }
+    // A local token is not a replicated row, but may have the same id. Do not overwrite it.
+    if is_id_in_use(context, &id) {
         return Lookup::Done;
     }
     // We have already replicated changes that the primary made after it sent us this token. One of

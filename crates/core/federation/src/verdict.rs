@@ -1,5 +1,5 @@
-//! Decides for one row whether the *copy* (this datacenter) follows the *source* (the datacenter
-//! that it replicates from). Each side records which writes it has *seen*. The rule (ADR 34) is:
+//! Decides for one row whether the *copy* (this datacenter, "we") follows the *source* that it
+//! replicates from. A side has *seen* all writes it received, even rejected ones. By ADR 34:
 //!
 //! 1. If the source has seen the version that the copy holds, the copy follows the source.
 //! 2. Otherwise following would undo a write, so the copy keeps its row and records a conflict.
@@ -19,6 +19,9 @@ use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, Era, IntentionId, Lineage, RowId,
     VersionedRow,
 };
+
+/// The `branch` of a row version for which no datacenter has rejected a conflicting write.
+const NO_BRANCH: u64 = 0;
 
 /// How the source datacenter relates to the rows that we already have. This decides whether its
 /// writes may overwrite our rows.
@@ -109,22 +112,32 @@ pub(crate) struct Comparison<'a> {
 impl Comparison<'_> {
     /// Decides what to do with a local row that differs from the row in the source datacenter.
     ///
-    /// One `for_` function for each `SourceState` judges the row as a whole. For an entry with
-    /// intentions, an `adjust_` function then removes the single intentions that were deleted.
+    /// An ordinary change is simply followed. Otherwise a `for_` function judges the row as a
+    /// whole, and a `prune_` function removes single deleted intentions from the winning entry.
+    /// These are the main cases, for a related source and a local row without an open conflict:
+    ///
+    /// | The source's row                         | ACL row  | Intentions | Other row |
+    /// |------------------------------------------|----------|------------|-----------|
+    /// | is a new write on top of our version     | Follow   | Follow     | Follow    |
+    /// | is a new write, made without our version | Overrule | Merge      | Keep      |
+    /// | is an old write, made without ours       | Keep     | Keep       | Keep      |
+    /// | is gone, after it had our version        | Follow   | Follow     | Follow    |
+    /// | is newly deleted, without our last edit  | Follow   | Merge      | Keep      |
+    /// | is absent, and was never there           | Keep     | Keep       | Keep      |
     pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
         if self.is_ordinary_change(pair) {
             return Verdict::Follow;
         }
 
-        let verdict = match pair.source {
+        match pair.source {
             SourceState::Present(source_row) => {
-                let is_later = self.supersedes_copy(pair, source_row);
-                return self.for_write(pair, source_row, is_later);
+                self.for_write(pair, source_row, self.supersedes_copy(pair, source_row))
             }
-            SourceState::Deleted(deletion) => self.for_deleted_row(pair, deletion),
-            SourceState::Absent => self.for_absent_row(pair),
-        };
-        self.adjust_for_source_deletions(pair, verdict)
+            SourceState::Deleted(deletion) => {
+                self.prune_deletions_of_source(pair, self.for_deleted_row(pair, deletion))
+            }
+            SourceState::Absent => self.prune_deletions_of_source(pair, self.for_absent_row(pair)),
+        }
     }
 
     /// Returns true if this datacenter has not yet received the write that produced `source_row`,
@@ -177,7 +190,7 @@ impl Comparison<'_> {
         if is_token && has_same_version {
             return false;
         }
-        self.source_has_seen_version(pair) && !is_other_branch(pair.copy, source_row)
+        self.source_has_seen_version(pair) && !may_have_rejected_our_write(pair.copy, source_row)
     }
 
     /// Returns true if the source datacenter's `write` can be assumed to be newer than our rows,
@@ -191,35 +204,38 @@ impl Comparison<'_> {
     }
 
     /// Decides whether to accept, reject or merge `theirs`, the source datacenter's version of a
-    /// row. `is_later` is true if `theirs` is known to be the successor of our version.
+    /// row. `is_later` is true if the source has seen our version, so that `theirs` supersedes it.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
-        let verdict = if !is_later {
-            self.for_conflicting_write(pair, theirs)
-        } else if self.is_new(pair.id, theirs) {
-            // The source has seen our version and then written a new one, so we lose nothing.
-            Verdict::Follow
+        let verdict = if is_later {
+            self.for_superseding_write(pair, theirs)
         } else {
-            // The source has received our version, yet still holds a version that we have seen
-            // before. So it did not write anything new: it rejected our version in a conflict, and
-            // kept its own. Take the source's version, so that both datacenters agree, and save
-            // ours for the operator.
-            Verdict::Overrule
+            self.for_conflicting_write(pair, theirs)
         };
-        // Intentions that were deleted here normally must not come back. But if a conflict was
-        // reported for the entry, and the entry is then edited in the source, we assume that the
-        // operator is resolving the conflict and wants the source's intentions.
-        //
-        // In an incremental reply, a row gets this far only if it has a reported conflict, because
-        // `is_ordinary_change` has accepted all other rows.
-        let resolves_conflict = self.is_incremental && !is_later;
+        // Intentions that were deleted here normally must not come back. But an edit in the source
+        // after a conflict was reported counts as the operator's choice of the source's intentions.
+        // Only an incremental reply shows such an edit, since a full one also lists unchanged rows.
+        let is_edited_since_conflict = self.is_incremental && pair.open_conflict.is_some();
+        let resolves_conflict = is_edited_since_conflict && !is_later;
         let applies_local_deletions = !resolves_conflict;
-        self.adjust_for_deletions_on_both_sides(pair, theirs, verdict, applies_local_deletions)
+        self.prune_deletions_of_both_sides(pair, theirs, verdict, applies_local_deletions)
+    }
+
+    /// Accepts `source_row`, which the source datacenter holds although it has seen our version,
+    /// and decides whether our version needs a backup.
+    fn for_superseding_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
+        if self.is_new(pair.id, source_row) {
+            // The source has seen our version and then written a new one, so we lose nothing.
+            return Verdict::Follow;
+        }
+        // The source has written nothing new, so it rejected our version in a conflict. Take the
+        // source's version, so that both datacenters agree, and save ours for the operator.
+        Verdict::Overrule
     }
 
     /// Removes from the winning `service-intentions` entry the intentions that either datacenter
     /// has deleted, and returns the adjusted verdict. Those that were deleted here are removed only
     /// if `applies_local_deletions` is true.
-    fn adjust_for_deletions_on_both_sides(
+    fn prune_deletions_of_both_sides(
         &self,
         pair: &RowPair<'_>,
         source_row: &VersionedRow,
@@ -339,9 +355,9 @@ impl Comparison<'_> {
     /// Decides whether to delete a local row that the source datacenter neither has nor reports as
     /// deleted.
     ///
-    /// The source datacenter may have deleted the row long ago, or may never have had it. To tell
-    /// which, we check whether its version vector includes the writes to the row. If so, it once
-    /// had the row, and must have deleted it.
+    /// Unlike in `for_deleted_row`, a deletion can only be inferred: if the source has seen writes
+    /// to the row, it once had the row. Where that inference overrides a conflict or an unseen ACL
+    /// edit, our version is backed up.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
             // The source datacenter once had our version of the row, so it must have deleted it. If
@@ -431,11 +447,9 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // Normally, `seen_by_source` shows whether the source datacenter has applied our deletion
-        // of the intention. But it also lists writes that the source received and rejected. So if
-        // the source's row is marked as having rejected a write (`is_other_branch`), assume that
-        // the source has not applied our deletion.
-        if is_other_branch(pair.copy, source_row) {
+        // `seen_by_source` also lists writes that the source received and rejected. So if the
+        // source may have rejected one of ours, assume that it has not applied our deletion.
+        if may_have_rejected_our_write(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
             self.copies
@@ -445,7 +459,7 @@ impl Comparison<'_> {
 
     /// If `verdict` keeps some of a `service-intentions` entry that the source datacenter lacks,
     /// removes the intentions that the source reports as deleted, and returns the adjusted verdict.
-    fn adjust_for_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
+    fn prune_deletions_of_source(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
             Verdict::Keep => intentions_entry(pair.copy),
@@ -475,10 +489,10 @@ impl Comparison<'_> {
 }
 
 /// Merges a `service-intentions` entry that both datacenters may have changed. To be safe, an
-/// intention of the source is taken only if it allows less traffic than ours.
+/// intention of the source is taken only if it allows less traffic than ours (`with_denies`).
 ///
-/// Once a conflict is reported, an edit from a trusted source counts as the operator's decision,
-/// and is applied even if it allows more traffic.
+/// Once a conflict is reported, edits from a trusted source count as the operator's decision. They
+/// are replayed on our entry even if they allow more traffic (`with_changes`).
 fn merge_intentions(
     pair: &RowPair<'_>,
     source_entry: &EntryRow,
@@ -550,15 +564,13 @@ fn has_same_permissions(row: &AclRow, other: &AclRow) -> bool {
 }
 
 /// Returns true if the source datacenter may have received our writes to this row, but kept its own
-/// conflicting row, `source_row`. Its version vector cannot show this, because the vector lists all
-/// received writes, whether they were applied or not.
+/// conflicting row, `source_row`. Its record of seen writes cannot show this.
 ///
-/// So a datacenter that rejects a write marks its own row, by putting a random number into the
-/// row's `branch` field. The field is 0 in an unmarked row, and later versions of a row inherit it.
-/// This function checks whether `source_row` has a mark that our row, `copy`, does not have.
-fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
+/// A datacenter that rejects a write therefore marks its own row with a random `branch` number,
+/// which later versions inherit. This looks for a mark that our row, `copy`, does not have.
+fn may_have_rejected_our_write(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
-    let has_branched = source_branch != 0;
+    let has_branched = source_branch != NO_BRANCH;
     let is_copy_on_that_branch = copy.is_some_and(|copy| copy.version.branch == source_branch);
     has_branched && !is_copy_on_that_branch
 }

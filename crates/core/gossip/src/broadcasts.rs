@@ -92,7 +92,9 @@ impl Broadcasts {
     /// already holds `OTHERS_MAX` such messages, the one that would be sent last is dropped to make
     /// room.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
-        let other_count = self.queue.len() - self.subjects.len();
+        // Each queued alive, suspect or dead message has one entry in `subjects`.
+        let liveness_count = self.subjects.len();
+        let other_count = self.queue.len() - liveness_count;
         if other_count >= OTHERS_MAX {
             // Drop the intent, event or query that would be sent last. `OldLiveness` messages sort
             // after it, but do not count towards this limit.

@@ -1,11 +1,11 @@
-//! The rules of SWIM that decide which claim about a node counts: alive, suspect or dead.
-//!
-//! Every claim carries an incarnation number of the node that it is about. Only that node raises
-//! the number, to refute a claim. So a newer claim replaces an older one, whichever arrives first.
+//! The rules of SWIM that decide which claim about a node counts: alive, suspect or dead. Every
+//! claim carries an incarnation number of that node. Only the node raises the number, to refute a
+//! claim. So a newer claim replaces an older one, whichever arrives first.
 //!
 //! An "accusation" claims that a node is suspect or dead. `suspect` sets the node's state, its
 //! `suspicion` and a timer. `on_alive` and `on_dead` reset all three. If the timer fires first,
-//! `on_suspicion_over` declares the node dead. A node is "gone" once it is dead or has left.
+//! `on_suspicion_over` declares the node dead. A node is "gone" once it is dead or has left. A
+//! `NameClaim` is an alive message from a new address, saved until the name's holder is gone.
 //!
 //! Source: Das, Gupta, Motivala, "SWIM", 2002, section 4.2.
 
@@ -51,21 +51,20 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     if !state.allows(alive.address.ip()) {
         return;
     }
-    let is_ignored = match state.nodes.get(alive.node) {
-        // An unknown node needs a valid incarnation, and room in the pool.
-        None => {
-            let pool_size_with_self = state.nodes.len() + 1;
-            alive.incarnation == INVALID_INCARNATION || pool_size_with_self >= NODES_MAX
-        }
+    let is_accepted = match state.nodes.get(alive.node) {
+        None => may_join(state, alive),
         Some(node) if node.description.address == alive.address => {
-            !is_later(alive.incarnation, node.incarnation)
+            is_later(alive.incarnation, node.incarnation)
         }
         // The known node has failed or left, so a node at another address may take over its name.
         // That may be a different node, so its incarnation is not checked.
-        Some(node) if node.is_gone() => false,
-        Some(_) => return on_new_address(state, alive),
+        Some(node) if node.is_gone() => true,
+        Some(_) => {
+            on_new_address(state, alive);
+            false
+        }
     };
-    if is_ignored {
+    if !is_accepted {
         return;
     }
 
@@ -75,6 +74,12 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     reschedule_suspicions(state);
     spread_as(state, topic, &Message::Alive(*alive));
     members::on_alive(state, &name);
+}
+
+/// Returns true if an unknown node has a valid incarnation, and the pool has room for it.
+fn may_join(state: &State, alive: &Alive<'_>) -> bool {
+    let pool_size_with_self = state.nodes.len() + 1;
+    alive.incarnation != INVALID_INCARNATION && pool_size_with_self < NODES_MAX
 }
 
 /// Handles an alive message that carries this node's name. The message may have outdated tags, or
@@ -287,14 +292,19 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         .suspicion
         .as_ref()
         .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
-    on_dead(state, &accusation);
+    declare_suspect_dead(state, &accusation, is_confirmed);
+}
+
+/// Declares a suspect dead. The pool is told so only if another node has confirmed the suspicion.
+fn declare_suspect_dead(state: &mut State, accusation: &Accusation<'_>, is_confirmed: bool) {
+    on_dead(state, accusation);
     // If `on_dead` gave the name to a node at a new address, that node must not be suspected.
-    let is_still_gone = state.nodes.get(name).is_some_and(Node::is_gone);
+    let is_still_gone = state.nodes.get(accusation.node).is_some_and(Node::is_gone);
     if !is_confirmed && is_still_gone {
         // No other node has confirmed the suspicion, so the fault may lie with our own network.
         // Tell the others only that we suspect the node, which gives it time to refute that. The
         // queue keeps one such message per node, so this replaces the dead message from `on_dead`.
-        spread(state, &Message::Suspect(accusation));
+        spread(state, &Message::Suspect(*accusation));
     }
 }
 
@@ -318,7 +328,8 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
     if has_left && is_doubtful {
         // The message may come from a different node with the same name. Only suspect the known
-        // node, so that it can refute the message if it is still running.
+        // node, so that it can refute the message if it is still running. If the suspicion runs
+        // out, the node is recorded as dead, not as having left.
         let from = state.local.name.clone();
         let suspicion = Accusation {
             from: &from,

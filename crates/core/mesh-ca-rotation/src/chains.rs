@@ -20,6 +20,10 @@ pub const INTERMEDIATE_NAME_START: &str = "sec-";
 /// The maximum number of cross-signed roots in a chain. The `webpki` library follows at most six
 /// certificates above a leaf, and a secondary datacenter's intermediate takes one of those places.
 pub const CROSS_SIGNATURES_MAX: usize = 5;
+/// When a root from a promotion is replaced, the chain keeps only the certificate in which that
+/// root signs its replacement. A longer chain would lead through the former intermediate, which may
+/// not sign CAs, and so fail verification.
+const CROSS_SIGNATURES_AFTER_PROMOTION: usize = 1;
 
 /// A rotation would leave these datacenters unable to verify new certificates.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,15 +61,11 @@ pub fn plan_rotation(
         chain.pop();
     }
 
-    // A secondary datacenter that is promoted to primary makes a root from the key of its former
-    // intermediate certificate. Peers that trust only older roots verify through that intermediate,
-    // which may not sign other CAs. A longer chain would therefore fail verification. So when such
-    // a root is replaced, keep only the certificate in which it signs its replacement.
     let is_root_from_promotion = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
     let length_max = if is_root_from_promotion {
-        1
+        CROSS_SIGNATURES_AFTER_PROMOTION
     } else {
         CROSS_SIGNATURES_MAX
     };
@@ -116,10 +116,8 @@ pub fn check_new_key(
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // A root that a datacenter created when it was promoted to primary is safe to use only once the
-    // other datacenters have it. Only the certificate shows whether the primary's root is of that
-    // kind, and the report gives just the id. So if we have not stored the certificate, assume that
-    // it is.
+    // Only the certificate shows whether the primary's active root is from a promotion, and the
+    // report gives just its id. So if we have not stored the certificate, assume that it is.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
@@ -155,13 +153,7 @@ pub fn reusable_chain(
     let signer = chain
         .first()
         .filter(|pem| can_sign(context, own_root, pem))?;
-    // `stored_trust` is the copy of the primary's roots in our Raft state. It may be older than
-    // `primary_trust`, which holds the primary's current ones.
-    let stored_trust = context.view.trust();
-    let is_stored_root_current = stored_trust
-        .active()
-        .is_some_and(|root| root.id == primary_root.id);
-    if is_stored_root_current && context.is_issued_by(signer, primary_root) {
+    if has_stored_active_root(context, primary_root) && context.is_issued_by(signer, primary_root) {
         return Some(chain_for_intermediate(
             context,
             signer.clone(),
@@ -174,6 +166,15 @@ pub fn reusable_chain(
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
     (must_wait && is_old_chain_trusted).then_some(chain)
+}
+
+/// Returns true if our stored copy of the primary's roots already has `primary_root` as the active
+/// one. That copy may be older than what the primary has just reported.
+fn has_stored_active_root(context: CaContext<'_>, primary_root: &PublicCaRoot) -> bool {
+    let stored_trust = context.view.trust();
+    stored_trust
+        .active()
+        .is_some_and(|root| root.id == primary_root.id)
 }
 
 /// Returns true if a secondary datacenter created `root` when it was promoted to primary, and the
@@ -212,10 +213,8 @@ pub fn chain_for_intermediate(
     let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    // Append the certificates that lead from the primary's root to older roots, unless the primary
-    // created its root when it was promoted from secondary. The path to older roots then goes
-    // through the primary's former intermediate certificate. That certificate may not sign other
-    // CAs, so it cannot vouch for `signer`.
+    // A root from a promotion links to older roots only through a former intermediate. That
+    // certificate may not sign CAs such as `signer`, so the links would be useless.
     if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }

@@ -96,12 +96,8 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if context.owns_mesh_roots() {
-        // So far, `unused` lists the roots that no agent certificate needs. But the primary
-        // datacenter also uses its roots for service certificates, so take the roots that those
-        // need off the list.
-        //
-        // `is_needed` takes the report of the datacenter to check, followed by the primary's
-        // report. We are the primary and are checking ourselves, so both are `own_report`.
+        // The primary also uses its roots for service certificates, so keep the roots that those
+        // need. It checks itself here, so its own report is also the primary's report.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
@@ -111,6 +107,7 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
 /// Returns true if a datacenter's certificates may still depend on the CA root `root`. `report` is
 /// that datacenter's summary of the roots that it uses.
 fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
+    // A datacenter without a mesh, or with a separate one, uses none of the primary's roots.
     if !report.shares_mesh_with(primary) {
         return false;
     }

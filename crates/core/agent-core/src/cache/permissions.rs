@@ -19,6 +19,13 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
 /// Decides a token's permissions when its cache entry is outdated and no server answers.
+///
+/// | Policy        | Waits for a server | Permissions if none answers         |
+/// |---------------|--------------------|-------------------------------------|
+/// | `Allow`       | without a limit    | those of a default policy `allow`   |
+/// | `Deny`        | without a limit    | none                                |
+/// | `ExtendCache` | briefly            | the outdated ones                   |
+/// | `AsyncCache`  | not at all         | the outdated ones                   |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
     /// While no server can look up a token, ignore the token's policies, and grant whatever a
@@ -82,9 +89,9 @@ impl PermissionCache {
         self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
     }
 
-    /// True if a cached answer may still be served to a token while no server is reachable.
-    /// `has_same_permissions` says whether the token's permissions are unchanged since the answer
-    /// was stored.
+    /// True if a cached answer may still be served to a token while no server is reachable. The
+    /// token's permissions must be unchanged since the answer was stored, unless `acl.down_policy`
+    /// is `allow`, by which the operator has chosen to ignore them during an outage.
     pub(super) fn keeps_answer(&self, has_same_permissions: bool) -> bool {
         has_same_permissions || self.down_policy == DownPolicy::Allow
     }
@@ -103,7 +110,7 @@ impl PermissionCache {
         } else if context.now < fresh_until {
             PermissionStep::Use(permissions)
         } else if self.down_policy == DownPolicy::AsyncCache {
-            self.store(caller, &permissions, context.now + RENEWAL_TIME);
+            self.extend_for_renewal(caller, &permissions, context.now);
             PermissionStep::UseAndRenew(permissions)
         } else {
             // With `ExtendCache`, the outdated permissions serve if no server answers, so wait only
@@ -128,17 +135,16 @@ impl PermissionCache {
         caller: &Caller,
         outdated: Option<Permissions>,
     ) -> Option<Permissions> {
-        let allows_by_default = true;
         let rules = match (self.down_policy, outdated) {
-            (DownPolicy::Allow, _) => TokenRules::none(allows_by_default),
-            // `TokenRules::unchecked` denies everything.
-            (DownPolicy::Deny, _) => TokenRules::unchecked(),
-            (_, Some(permissions)) => {
-                self.store(caller, &permissions, asked_at + RENEWAL_TIME);
+            (DownPolicy::Allow, _) => default_allow_rules(),
+            (DownPolicy::Deny, _) => deny_all_rules(),
+            (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(permissions)) => {
+                self.extend_for_renewal(caller, &permissions, asked_at);
                 return Some(permissions);
             }
+            // There are no cached permissions to extend, so the default ACL policy decides.
             (_, None) if self.denies_by_default() => return None,
-            (_, None) => TokenRules::none(allows_by_default),
+            (_, None) => default_allow_rules(),
         };
         Some(self.resolver.compile(caller, rules))
     }
@@ -185,7 +191,7 @@ impl PermissionCache {
         }
     }
 
-    /// Returns a caller's cached permissions, and the time at which their TTL ends.
+    /// Returns a caller's cached permissions, and the time at which they become outdated.
     ///
     /// Permissions are returned even after that time, because they are the fallback when no server
     /// answers. The token may have been deleted meanwhile, so the fallback is limited to one day.
@@ -193,7 +199,14 @@ impl PermissionCache {
     /// out in the middle of an outage.
     fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
         let entry = self.entries.find(caller, |entry| Some(entry.clone()));
-        entry.filter(|(_, fresh_until)| !context.has_expired(*fresh_until))
+        let is_too_old_for_fallback = |fresh_until: Duration| context.has_expired(fresh_until);
+        entry.filter(|(_, fresh_until)| !is_too_old_for_fallback(*fresh_until))
+    }
+
+    /// Makes outdated permissions count as fresh for `RENEWAL_TIME`, so that the next requests use
+    /// them instead of each asking a server.
+    fn extend_for_renewal(&mut self, caller: &Caller, permissions: &Permissions, from: Duration) {
+        self.store(caller, permissions, from + RENEWAL_TIME);
     }
 
     fn store(&mut self, caller: &Caller, permissions: &Permissions, fresh_until: Duration) {
@@ -203,6 +216,17 @@ impl PermissionCache {
             Resolver::bytes(permissions),
         );
     }
+}
+
+/// The rules of a token without policies, under a default ACL policy of `allow`.
+fn default_allow_rules() -> TokenRules {
+    let allows_by_default = true;
+    TokenRules::none(allows_by_default)
+}
+
+/// The rules of a token that could not be checked, which deny everything.
+fn deny_all_rules() -> TokenRules {
+    TokenRules::unchecked()
 }
 
 /// True if the token itself has expired, as opposed to its cache entry.

@@ -1,13 +1,13 @@
-//! Decides where one read of a client agent gets its answer. A stale read uses a view, or else a
-//! server. Without a server, it uses a keeper or the last answer, whichever is newer. A view is the
-//! agent's local copy of some data, which follows the servers' stream of changes. A keeper is
-//! another client agent that stores lists of service instances for outages.
+//! Decides where one read of a client agent gets its answer. A *view* is the agent's local copy of
+//! some data, which follows the servers' stream of changes. A *keeper* is another client agent that
+//! stores lists of service instances for outages.
 //!
-//! A view gets each change a moment after the server, but a program must see its own writes, and
-//! nothing older than before. So a view that may be behind first asks for its changes.
-//!
-//! The caller calls `ClientRead::step` in a loop: it carries out each `ReadStep`, and passes the
-//! outcome back as the next `ReadInput`.
+//! The caller carries out each `ReadStep` and passes back a `ReadInput`. A stale read tries:
+//! 1. Its view. A program must see its own writes, and nothing older than before, so a view that
+//!    may be behind first asks for its changes (`start_with_view`, then `use_view`).
+//! 2. A server.
+//! 3. A keeper's list, if it is newer than the last answer (`ask_keepers`, then `use_newest`).
+//! 4. The last answer, once the caller's permissions are known (`use_last_answer`).
 
 use std::time::Duration;
 
@@ -123,6 +123,13 @@ pub enum WaitStep {
     Done,
 }
 
+/// Whether a server has confirmed in time that a view is up to date.
+#[derive(Clone, Copy)]
+enum Confirmation {
+    Received,
+    Missing,
+}
+
 /// One read, from its start to its answer.
 #[derive(Debug)]
 pub struct ClientRead<'a> {
@@ -230,9 +237,13 @@ impl<'a> ClientRead<'a> {
         // for a while, and the read should fall back on cached data instead of hanging.
         let ask_server = ReadStep::AskServer(Some(context.stale_wait()));
         match input {
-            ReadInput::Start | ReadInput::ViewConfirmed | ReadInput::ViewUnconfirmed => {
-                self.use_view(cache, context, &input).unwrap_or(ask_server)
-            }
+            ReadInput::Start => self.start_with_view(cache, context).unwrap_or(ask_server),
+            ReadInput::ViewConfirmed => self
+                .use_view(cache, context, Confirmation::Received)
+                .unwrap_or(ask_server),
+            ReadInput::ViewUnconfirmed => self
+                .use_view(cache, context, Confirmation::Missing)
+                .unwrap_or(ask_server),
             ReadInput::ViewUnusable => ask_server,
             ReadInput::NoServer {
                 is_pending,
@@ -280,28 +291,33 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Returns the step that answers from the agent's local copy of the data, or that first brings
-    /// it up to date. Returns `None` if there is no copy, or if it is too old.
+    /// Returns the first step of a read that has a view, or `None` if it has none.
+    fn start_with_view(&self, cache: &mut ClientCache, context: &CacheContext) -> Option<ReadStep> {
+        let (topic, token) = self.view_key.as_ref()?;
+        let found = cache.view(context, topic, token)?;
+        Some(answer_or_confirm(context, topic, found))
+    }
+
+    /// Returns the step that answers from the view, after a server was asked to confirm it. Returns
+    /// `None` if there is no view, or if it is too old.
     fn use_view(
         &self,
         cache: &mut ClientCache,
         context: &CacheContext,
-        input: &ReadInput,
+        confirmation: Confirmation,
     ) -> Option<ReadStep> {
         let (topic, token) = self.view_key.as_ref()?;
         let found = cache.view(context, topic, token)?;
         // The age to report with the answer, or `None` if the data is current.
-        let age = match input {
-            ReadInput::Start => return Some(answer_or_confirm(context, topic, found)),
-            ReadInput::ViewConfirmed => None,
-            // No server has confirmed the view. The read accepts stale data, so it gets the view
-            // anyway, together with its age.
-            _ => Some(found.age.unwrap_or(context.heard.age(context.now))),
+        let age = match confirmation {
+            Confirmation::Received => None,
+            // The read accepts stale data, so it gets the view anyway, together with its age.
+            Confirmation::Missing => Some(found.age.unwrap_or(context.heard.age(context.now))),
         };
         if age.is_some_and(|age| !cache.may_answer(age)) {
             return None;
         }
-        // The view needed confirming. If it lacks a stream of changes, ask for one.
+        // An overloaded server may have turned away the view's stream of changes. Ask for it again.
         if !found.is_followed {
             cache.views.want(context.now, topic.clone(), self.caller);
         }
@@ -355,12 +371,8 @@ impl<'a> ClientRead<'a> {
         let permissions = self.keeper_permissions.take();
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
-            let listed_at = context.now.saturating_sub(age);
-            let is_within_configured_limits = cache.may_answer(age);
-            let was_outdated_before_outage = context.has_expired(listed_at);
-            let is_usable = is_within_configured_limits && !was_outdated_before_outage;
             let is_newer = last_age.is_none_or(|last_age| age < last_age);
-            if is_usable && is_newer {
+            if is_list_usable(cache, context, age) && is_newer {
                 return ReadStep::FromKeeper(list, permissions, age);
             }
         }
@@ -403,6 +415,14 @@ impl<'a> ClientRead<'a> {
             ReadStep::Refuse(refusal)
         }
     }
+}
+
+/// True if a keeper's list of this age may be served. The configured limits, such as `max_stale`,
+/// apply to its age now. A fixed limit applies to the age that it had at the last message from a
+/// server, so that it does not run out during an outage.
+fn is_list_usable(cache: &ClientCache, context: &CacheContext, age: Duration) -> bool {
+    let listed_at = context.now.saturating_sub(age);
+    cache.may_answer(age) && !context.has_expired(listed_at)
 }
 
 /// Returns the first step of a read that has a view: answer from the view if it is known to be

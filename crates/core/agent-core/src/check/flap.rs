@@ -47,6 +47,7 @@ pub(crate) struct Flap {
     /// When the check's status last changed.
     changed_at: Duration,
     /// True while the check counts as flapping, which keeps its reported status from improving.
+    /// `changed` sets this, and `run::on_reuse` clears it.
     pub is_held: bool,
 }
 
@@ -115,16 +116,15 @@ fn decayed(millipoints: u64, elapsed: Duration, half_life: Duration) -> u64 {
 fn time_until(mut millipoints: u64, goal: u64, half_life: Duration) -> Duration {
     let half_life_ms = half_life.as_millis().max(1);
     let mut time_ms = 0;
-    // `millipoints` is a check's flapping penalty, which halves in every half-life. To find out how
-    // long it takes to decay to `goal`, first count the whole half-lives.
+    // First count the whole half-lives, each of which halves the flapping penalty.
     while millipoints > goal && millipoints / 2 >= goal && millipoints > 1 {
         millipoints /= 2;
         time_ms += half_life_ms;
     }
     if millipoints > goal {
-        // The check's flapping penalty (`millipoints`) needs less than one more half-life to decay
-        // to the target value `goal`. Add that remaining time. Within a half-life, the decay is
-        // approximated by a straight line down to half the value.
+        // Add the rest of a half-life. Within one, the penalty is taken to fall in a straight line
+        // by half its value, so losing `excess` takes `excess / (millipoints / 2)` of the
+        // half-life.
         let excess = u128::from(millipoints - goal);
         time_ms += (2 * half_life_ms * excess).div_ceil(u128::from(millipoints));
     }

@@ -2,8 +2,9 @@
 //!
 //! One server gets all requests. It is chosen at random, so that the agents of a cluster spread
 //! over all servers, and again from time to time, so that a server that comes back gets its share.
-//! If it fails or is suspected, the agent dials one server after another, until one accepts or all
-//! have failed. It then stays with the current server if it has one, and otherwise backs off.
+//! If it fails or is suspected, a *search* dials one server after another. The search ends when one
+//! accepts (`connected`). If all fail (`note_failed_dial`), the agent stays with the current server
+//! if it has one, and otherwise backs off and goes on dialling.
 //!
 //! A connection is first `dialled`, and becomes `current` once the server accepts it. The previous
 //! one is then `replaced`, and stays open until its outstanding requests have been answered.
@@ -62,7 +63,8 @@ pub(super) struct Connections {
     dial_timeout: Duration,
     /// Earlier connections that stay open because requests are still outstanding on them.
     replaced: SortedMap<ConnectionId, SocketAddr>,
-    /// When the next server is dialled.
+    /// When the next server is dialled: at once during a search, after `backoff` if all servers
+    /// have failed, and after `stay_until` if the agent stays with its current server.
     next_dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
     backoff: Duration,
@@ -160,8 +162,8 @@ impl Connections {
         self.next_dial_at = now;
     }
 
-    /// Records whether the current server has a leader. If it has had none for too long, the agent
-    /// dials another server.
+    /// Records whether the current server has a leader. Once it has had none for too long, each
+    /// such call makes the agent dial another server, even if it had decided to stay.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
             self.leaderless_since = None;
@@ -266,22 +268,27 @@ impl Connections {
         self.replaced.remove(&connection);
         let is_this = |(id, _): &mut (ConnectionId, SocketAddr)| *id == connection;
         if let Some((_, address)) = self.current.take_if(is_this) {
-            // Connections to another datacenter are relayed by a local server. The relay may have
-            // closed this one, so the remote server is not marked as failed.
-            if !self.is_remote {
-                self.failed.insert(address);
-            }
-            self.next_dial_at = now;
-            // `leaderless_since` stays set, so that `connected` doubles the wait for a leader on
-            // the next server. The whole cluster may lack a leader, and frequent switching would
-            // not help then.
-            self.wants_other_server = false;
+            self.note_lost_server(now, address);
             return ClosedConnection::Current;
         }
         if let Some((_, address)) = self.dialled.take_if(is_this) {
             self.note_failed_dial(now, address);
         }
         ClosedConnection::Other
+    }
+
+    /// Records that the current connection, to `address`, has closed, and starts a search.
+    fn note_lost_server(&mut self, now: Duration, address: SocketAddr) {
+        // Connections to another datacenter are relayed by a local server. The relay may have
+        // closed this one, so the remote server is not marked as failed.
+        if !self.is_remote {
+            self.failed.insert(address);
+        }
+        self.next_dial_at = now;
+        // `leaderless_since` stays set, so that `connected` doubles the wait for a leader on
+        // the next server. The whole cluster may lack a leader, and frequent switching would
+        // not help then.
+        self.wants_other_server = false;
     }
 
     /// Records that the server at `address` did not accept a connection, and decides when to dial

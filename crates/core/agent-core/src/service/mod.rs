@@ -33,8 +33,8 @@ pub(crate) struct Service {
     /// that, if `enable_tag_override` is set, the agent adopts tags that are changed in the catalog
     /// instead of overwriting them.
     ///
-    /// This is false for a service that the agent has loaded from disk, so that a restart does not
-    /// overwrite the tags in the catalog.
+    /// `new` sets this, and `anti_entropy` clears it once the service is written. `restore` clears
+    /// it for a service loaded from disk, so that a restart does not overwrite the catalog's tags.
     pub has_new_tags: bool,
 }
 

@@ -69,29 +69,29 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
 /// returns the result. Intentions that deny are always kept, because dropping one could let in a
 /// caller that an operator has blocked.
 ///
-/// `side` is the entry as the deleting datacenter has it. An intention can be missing from `side`
-/// because it was deleted there, or because it was never replicated there. `was_deleted` returns
+/// `deleter_entry` is the entry as the deleting datacenter has it. An intention can be missing from
+/// it because it was deleted there, or because it was never replicated there. `was_deleted` returns
 /// true in the first case, given the name and peer of the intention's caller.
 pub fn without_deleted(
     entry: &EntryRow,
-    side: Option<&EntryRow>,
+    deleter_entry: Option<&EntryRow>,
     was_deleted: &dyn Fn(&str, &str) -> bool,
 ) -> Option<EntryRow> {
     let mut kept = intentions_by_caller(Some(entry));
-    let on_side = intentions_by_caller(side);
+    let by_deleter = intentions_by_caller(deleter_entry);
     let count_before = kept.len();
     kept.retain(|caller, intention| {
-        let is_removable = !on_side.contains_key(caller) && Reach::of(intention) != Reach::Nothing;
-        !(is_removable && was_deleted(&caller.name, &caller.peer))
+        let is_deny = Reach::of(intention) == Reach::Nothing;
+        is_deny || by_deleter.contains_key(caller) || !was_deleted(&caller.name, &caller.peer)
     });
 
-    // `entry_of` returns the `source` entry if that has exactly the intentions in `kept`. If no
-    // intention was removed, pass no `source`, so that the result is `entry` itself. The caller
-    // compares the result with `entry` to see whether anything has changed.
+    // If the remaining intentions are those of `deleter_entry`, `entry_of` reuses that entry. But
+    // if nothing was removed, the result must be `entry` itself, because replication compares the
+    // two to detect a change.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),
-        source: if has_changed { side } else { None },
+        source: if has_changed { deleter_entry } else { None },
     };
     entry_of(versions, kept)
 }
@@ -185,7 +185,7 @@ fn entry_of(
 
     // If either datacenter's entry has a field that only a newer version of Tribune knows, skip the
     // merge and keep the local entry (`copy`). Merging would lose the field, and so might lift an
-    // access restriction.
+    // access restriction. The source's denies are then not taken either.
     let has_unknown_field = source
         .into_iter()
         .chain(copy)

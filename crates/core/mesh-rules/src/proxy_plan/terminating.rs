@@ -51,6 +51,9 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
     builder.add_inbound(sites);
 }
 
+/// The subset name that stands for a service as a whole.
+const WHOLE_SERVICE: &str = "";
+
 /// Returns the intentions and routes with which the gateway serves `service`. The first element is
 /// for the service as a whole, and each further one is for one of its subsets. The list is cut
 /// short if the gateway's configuration reaches its memory limit.
@@ -81,18 +84,15 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
         ..whole_service.clone()
     };
 
-    // The empty subset name stands for the service as a whole.
-    let subsets = std::iter::once("").chain(resolver.subsets.keys().map(String::as_str));
+    let subsets = std::iter::once(WHOLE_SERVICE).chain(resolver.subsets.keys().map(String::as_str));
     let mut sites = Vec::new();
-    for subset in subsets {
+    for called_subset in subsets {
         if builder.reserve_site(&intentions).is_err() {
             break;
         }
         // A call to the service as a whole goes to the instances of its default subset.
-        let effective_subset = or(subset, &resolver.default_subset);
-        // Select the service's instances that belong to this subset. The gateway forwards calls to
-        // them.
-        let instances = with_subset(effective_subset);
+        let serving_subset = or(called_subset, &resolver.default_subset);
+        let instances = with_subset(serving_subset);
         let route = builder.routing.route_to(Target {
             // The TLS server name (SNI) that the gateway sends when it connects to the service's
             // instances.
@@ -106,7 +106,7 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, linked: &LinkedService) ->
             datacenter: inputs.datacenter.to_owned(),
             // The TLS server name (SNI) that a calling proxy sends to the gateway in order to reach
             // this service or subset.
-            server_name: with_subset(subset).server_name().to_lowercase(),
+            server_name: with_subset(called_subset).server_name().to_lowercase(),
             protocol,
             intentions: intentions.clone(),
             routes: vec![route],

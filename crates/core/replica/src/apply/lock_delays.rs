@@ -45,6 +45,7 @@ impl LockDelays {
     pub fn saved(view: &View, now_ms: u64) -> LockDelays {
         let mut delays = LockDelays::default();
         let remaining = view.sessions().lock_delays.remaining(now_ms);
+        // The server is just starting, so the time that is left also serves as the deadline.
         for (key, left_ms) in remaining {
             delays.0.set(key, Duration::from_millis(left_ms));
         }

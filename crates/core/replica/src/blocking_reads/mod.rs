@@ -113,7 +113,7 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
     let RemoteQuery {
         own: own_id,
         own_process,
-        from,
+        from: asking_server,
         request,
     } = forwarded;
     // The response repeats `process`, `number` and `at`, so that the asking server can find the
@@ -152,7 +152,7 @@ pub fn answer_query<S: ServerAccess>(server: &S, forwarded: RemoteQuery) -> Serv
     ServerMessage {
         from: own_id,
         process: own_process,
-        to: from,
+        to: asking_server,
         body,
     }
 }

@@ -39,12 +39,13 @@ const STUCK_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct ReadRequest {
     query: Query,
     read: Read,
-    /// The caller's ACL permissions, as found when this read was last authorized. A blocking query
-    /// is restarted if they change while it waits.
+    /// The caller's ACL permissions, as found when this read was last authorized. The initial
+    /// `Permissions::All` is a placeholder, which is replaced before the read is answered or
+    /// parked. A blocking query is restarted if the permissions change while it waits.
     permissions: Permissions,
-    /// True if an unknown ACL token is denied without asking the leader, which a follower normally
-    /// does because the token may be very new. Either the leader has already been asked, or it may
-    /// be too old to decode the query.
+    /// False while a follower may still ask the leader about an unknown ACL token, which may be
+    /// very new. It becomes true for the rest of the read once the leader has been asked anything,
+    /// so that the read cannot loop, or if the leader may be too old to decode the query.
     skips_token_recheck: bool,
     /// The log position of the newest state that this read has examined. A blocking query can
     /// examine several states, because it checks for a new answer both before and after it waits.
@@ -211,6 +212,8 @@ impl ReadRequest {
             && let Ok(permissions) =
                 authorize(server, &server.view(), &self.read.caller, &self.query)
         {
+            // `seen_at` stays as it is, because no local state was examined. So `park` checks any
+            // state after it for a newer answer.
             self.permissions = permissions;
             return ReadStep::Park;
         }
@@ -346,15 +349,20 @@ impl ReadRequest {
             Some(Wakeup::Answer(answer)) => ReadStep::Done(Ok(answer)),
             // The change is already in this server's state, so that state is new enough.
             Some(Wakeup::Change) => {
-                self.read.wait = None;
+                self.stop_blocking();
                 self.try_answer(server, &server.view())
             }
             // This server may have fallen behind during the wait, so check its state again.
             Some(Wakeup::Restart) | None => {
-                self.read.wait = None;
+                self.stop_blocking();
                 self.begin(server)
             }
         }
+    }
+
+    /// Turns a blocking query into an ordinary read, so that it is not parked a second time.
+    fn stop_blocking(&mut self) {
+        self.read.wait = None;
     }
 
     /// Removes the query from the waiting ones. Also call this if the client disconnects.
@@ -395,7 +403,8 @@ fn needs_disabled_feature(query: &Query, view: &View) -> bool {
         }) => {
             // A cluster without a CA root is still being formed, so its low level is no sign of an
             // old leader. A local answer could miss the first root, which `Query::Trust` reads.
-            view.system().level < LEVEL_MESH && view.connect().active().is_some()
+            let is_being_formed = view.connect().active().is_none();
+            view.system().level < LEVEL_MESH && !is_being_formed
         }
         _ => false,
     }
