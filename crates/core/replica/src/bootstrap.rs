@@ -24,6 +24,10 @@ use crate::message::Hello;
 /// cluster on its own.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// How long after its start a server without data waits for the `Hello` message of a server whose
+/// gossip tag already says that it has no data either.
+const EMPTY_HELLO_TIME_MAX: Duration = JOIN_TIME_MAX;
+
 /// A new cluster may be abandoned in favour of an existing one only in its first ten minutes. The
 /// value is eleven, because its age is measured from the start date of its CA certificate, which is
 /// set back by one minute.
@@ -135,8 +139,8 @@ impl ClusterDiscovery<'_> {
         };
 
         // Each server with data is a reason not to start a new cluster, but only one reason is
-        // returned. Prefer a server of the cluster that this server wants to join.
-        let wanted = self.wanted_id();
+        // reported. Prefer a server of the cluster that this server announces, if it announces one.
+        let wanted = self.id_to_announce();
         let most_important = self
             .others()
             .filter(|other| is_server_with_data(other))
@@ -167,9 +171,7 @@ impl ClusterDiscovery<'_> {
         match other.cluster {
             // Only a `Hello` can show whether `other` has data, so wait without a limit.
             ClusterTag::Unknown => true,
-            // The gossip tag already says that `other` has no data. So wait only briefly for its
-            // `Hello` before starting a new cluster.
-            ClusterTag::Empty => self.now < JOIN_TIME_MAX,
+            ClusterTag::Empty => self.now < EMPTY_HELLO_TIME_MAX,
             ClusterTag::New(_) | ClusterTag::Of(_) => false,
         }
     }
@@ -179,30 +181,29 @@ impl ClusterDiscovery<'_> {
     /// wrong cluster's leader from adding this server as a member.
     pub fn wanted_cluster(&self) -> WantedCluster {
         WantedCluster {
-            id: self.wanted_id(),
+            id: self.id_to_announce(),
             is_joining: self.is_joining(),
         }
     }
 
     /// Returns the id of the only cluster that may add this server as a member. `None` lets every
     /// cluster do so, either because there is none to prefer, or because there is no risk that the
-    /// wrong cluster adds this server (see `must_announce`).
-    ///
-    /// A server prefers the cluster that it belonged to before it lost its data. If it remembers
-    /// none, `cluster_identity::choose` picks one of the clusters in the gossip pool.
-    fn wanted_id(&self) -> Option<Uuid> {
-        let wanted = match self.remembered {
-            Some(remembered) => remembered,
-            None => {
-                let agents = present_others(self.pool, self.own).map(|other| {
-                    let status_if_server = other.is_server.then_some(other.status);
-                    (other.cluster, status_if_server)
-                });
-                cluster_identity::choose(agents)?.id
-            }
-        };
+    /// wrong cluster adds this server.
+    fn id_to_announce(&self) -> Option<Uuid> {
+        self.preferred_id().filter(|id| self.must_announce(*id))
+    }
 
-        self.must_announce(wanted).then_some(wanted)
+    /// Returns the cluster that this server belonged to before it lost its data. If it remembers
+    /// none, picks one of the clusters in the gossip pool.
+    fn preferred_id(&self) -> Option<Uuid> {
+        if self.remembered.is_some() {
+            return self.remembered;
+        }
+        let agents = present_others(self.pool, self.own).map(|other| {
+            let status_if_server = other.is_server.then_some(other.status);
+            (other.cluster, status_if_server)
+        });
+        Some(cluster_identity::choose(agents)?.id)
     }
 
     /// True if this server must announce that it wants to join the cluster `wanted`, so that the
@@ -246,18 +247,20 @@ fn obstacle_of(
             is_alive: false,
         };
     }
-    match hello {
-        Some(hello) if !hello.has_leader => Obstacle::HasData {
+    let has_leader = match hello {
+        Some(hello) => hello.has_leader,
+        // A server without a leader repeats its `Hello` regularly. This one has stopped, so assume
+        // that it has found a leader.
+        None if has_met(&name) => true,
+        None => return Obstacle::Unknown(name),
+    };
+    if has_leader {
+        Obstacle::HasLeader(name)
+    } else {
+        Obstacle::HasData {
             name,
             is_alive: true,
-        },
-        // This server has never received a `Hello` message from `server`, so it cannot tell whether
-        // `server` has a leader.
-        None if !has_met(&name) => Obstacle::Unknown(name),
-        // The live `server` has said that it has a leader, or has stopped repeating its `Hello`,
-        // which a server without a leader sends regularly. Either way, assume that a working
-        // cluster exists.
-        _ => Obstacle::HasLeader(name),
+        }
     }
 }
 
@@ -274,7 +277,10 @@ pub(crate) struct NewCluster<'a> {
 impl NewCluster<'_> {
     /// Decides whether this server should abandon its new, empty cluster, which it may have started
     /// before gossip showed the existing one. If so, returns a live server of the cluster to join,
-    /// and that cluster's id. Of several candidates, the one with the most agents is chosen.
+    /// and that cluster's id.
+    ///
+    /// Only the permanent cluster with the most agents is a candidate. While none of its servers is
+    /// alive, this returns `None` rather than a smaller cluster.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
         let servers_by_cluster = self.permanent_clusters();
         // If a server has declared our own cluster permanent, it may hold user data that we have

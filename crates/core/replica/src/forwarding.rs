@@ -42,7 +42,8 @@ const OUTCOME_WAIT: Duration = Duration::from_millis(500);
 /// leader is ready. A follower that is far behind uses this timeout instead.
 pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 
-/// Identifies a request by the process id and the sequence number of its [`Origin`].
+/// Identifies a request by the process id and the sequence number of its [`Origin`]. Messages to
+/// and from the leader call the sequence number `number`.
 type RequestKey = (u64, u64);
 
 /// The requests of this server's clients that need the leader.
@@ -52,9 +53,11 @@ pub(crate) struct Forwarding {
     process: u64,
     /// The sequence number of this server's newest request.
     last_sequence: u64,
-    /// The sequence numbers of this server's requests that have no result yet. This includes the
-    /// requests that this server executes itself as the leader, because it has to forward them if
-    /// it loses leadership.
+    /// The sequence numbers of this server's requests that have no result yet. `begin` opens a
+    /// number, and `remove` closes it when the request leaves `waiting`.
+    ///
+    /// A request that this server executes itself as the leader is not in `waiting`, but stays open
+    /// until `end`, because it must be forwarded if this server loses leadership.
     open_sequences: BTreeSet<u64>,
     /// The requests that wait for the leader's response, whether they have been sent or not.
     waiting: BTreeMap<RequestKey, WaitingRequest>,
@@ -89,7 +92,7 @@ struct WaitingRequest {
     work: LeaderWork,
     /// If this write came from a client agent, that agent has reported that it will never again
     /// retry any of its writes with a sequence number up to and including this value.
-    agent_answered_through: u64,
+    agent_closed_through: u64,
     bytes: usize,
     /// The request fails at this time. Each new leader extends the deadline.
     deadline: Duration,
@@ -98,7 +101,8 @@ struct WaitingRequest {
     sent_at: Option<Duration>,
     /// How often the request was sent to the current leader.
     attempts: u32,
-    /// True if an earlier leader may already have written the request to its log.
+    /// True if the request may already be in the log, through an earlier leader or through a copy
+    /// that this request has replaced.
     may_be_in_log: bool,
 }
 
@@ -113,7 +117,7 @@ impl WaitingRequest {
         WaitingRequest {
             request,
             work,
-            agent_answered_through: 0,
+            agent_closed_through: 0,
             bytes,
             deadline,
             sent_at: None,
@@ -288,7 +292,7 @@ impl Forwarding {
     /// same request may already be waiting. In that case the new request replaces the old one, and
     /// an error answer for the old one is returned.
     fn insert(&mut self, origin: Origin, mut waiting: WaitingRequest) -> Option<ClientAnswer> {
-        waiting.agent_answered_through = origin.answered;
+        waiting.agent_closed_through = origin.answered;
         self.waiting_bytes += waiting.bytes;
         let key = (origin.process, origin.sequence);
         self.unsent.insert(key);
@@ -340,7 +344,7 @@ impl Forwarding {
     /// Returns the requests to send to the leader now, and marks them as sent.
     pub fn take_unsent(&mut self, now: Duration) -> Vec<LeaderRequest> {
         let term = self.leader_term;
-        let own_answered_through = self.answered();
+        let own_closed_through = self.answered();
         let mut requests = Vec::new();
         for key in std::mem::take(&mut self.unsent) {
             let Some(waiting) = self.waiting.get_mut(&key) else {
@@ -348,9 +352,9 @@ impl Forwarding {
             };
             let (process, sequence) = key;
             let answered = if process == self.process {
-                own_answered_through
+                own_closed_through
             } else {
-                waiting.agent_answered_through
+                waiting.agent_closed_through
             };
             waiting.sent_at = Some(now);
             waiting.attempts += 1;
@@ -385,7 +389,7 @@ impl Forwarding {
                 Origin {
                     process,
                     sequence,
-                    answered: waiting.agent_answered_through,
+                    answered: waiting.agent_closed_through,
                 }
             },
         });
@@ -400,21 +404,23 @@ impl Forwarding {
     }
 
     /// Processes the leader's response to a forwarded request, and returns the answer for the
-    /// client. `applied` is the last log index that this server has applied.
+    /// client. `applied_index` is the last log index that this server has applied.
     ///
     /// Returns `None` if the request no longer waits. Also returns `None` if this server has not
     /// applied the write yet: `applied` or `overdue` then returns the answer later.
     pub fn receive(
         &mut self,
         now: Duration,
-        applied: u64,
+        applied_index: u64,
         response: LeaderResponse,
     ) -> Option<ClientAnswer> {
         let waiting = self.remove((response.process, response.number))?;
         let request = waiting.request;
         let unanswered_error = waiting.unanswered_error();
         match (&waiting.work, response.result) {
-            (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) if at > applied => {
+            (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at }))
+                if at > applied_index =>
+            {
                 let held = HeldOutcome {
                     arrived_at: now,
                     outcome,
@@ -449,12 +455,12 @@ impl Forwarding {
     }
 
     /// Removes and returns the held answers to the writes that this server has now applied, which
-    /// are those up to the log index `applied`.
-    pub fn applied(&mut self, applied: u64) -> Vec<ClientAnswer> {
+    /// are those up to the log index `applied_index`.
+    pub fn applied(&mut self, applied_index: u64) -> Vec<ClientAnswer> {
         let mut answers = Vec::new();
         while let Some(oldest) = self.held_outcomes.first_entry() {
             let (log_index, request) = *oldest.key();
-            if log_index > applied {
+            if log_index > applied_index {
                 break;
             }
             answers.push(ClientAnswer::Write(request, Ok(oldest.remove().outcome)));

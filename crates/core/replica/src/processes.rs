@@ -178,6 +178,9 @@ impl Processes {
     /// Settles each case in which two processes claim one Raft id: either the server has moved to a
     /// new address, or its data directory was copied. A case that is not clear yet is left for a
     /// later call.
+    ///
+    /// For `Moved`, the caller passes the `Hello` to `introduce` again, which then accepts the new
+    /// process.
     pub fn decide(&mut self, now: Duration) -> Vec<DuplicateVerdict> {
         let mut verdicts = Vec::new();
         for current in self.accepted.values_mut() {

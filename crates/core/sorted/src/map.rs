@@ -251,7 +251,9 @@ impl<K, V> SortedMap<K, V> {
             compare(first_key)
         };
         let chunk = match bisect(later_chunks.len(), &compare_first_key) {
+            // `later_chunks[index]` starts with the wanted key.
             Ok(index) => index + 1,
+            // `later_chunks[index]` would start after the wanted key, so take the chunk before it.
             Err(index) => index,
         };
         let entries = self.chunks.as_slice()[chunk].as_slice();

@@ -80,20 +80,14 @@ impl Claim {
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // In the mode `Withdrawn`, this cluster does not announce its servers to Consul's
-            // agents. Consul's own servers can elect a leader, so the agents are using those. Lower
-            // our claim to the agents to `Reserved`, which only says that we are waiting to take
-            // over from Consul. A stronger claim would keep any other Tribune cluster in the gossip
-            // pool from serving them.
-            //
-            // Return early, because the `max` at the end of this function would prevent the
-            // decrease.
+            // Consul's own servers can elect a leader, so the agents are using those. Lower the
+            // claim, because a stronger one would keep any other Tribune cluster from serving them.
+            // This is the only decrease, so it returns before the `max` below.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
-            // In the mode `Withdrawn`, this cluster is waiting to replace Consul's servers, and
-            // does not serve Consul's agents. That earns it only the low priority `Reserved`, which
-            // gives way to another Tribune cluster that is ready for those agents. If this cluster
-            // already has a higher priority, it keeps that.
+            // This cluster is waiting to replace Consul's servers. That earns it only `Reserved`,
+            // which gives way to another Tribune cluster that is ready for Consul's agents.
             Some(Mode::Withdrawn) => Claim::Reserved,
+            // In any other mode, Consul's agents may be using a cluster that offers itself to them.
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
             // `mode` is `None` if no migration from Consul has begun. This server does not announce
             // itself to Consul's agents as one of their servers either. So nothing suggests that

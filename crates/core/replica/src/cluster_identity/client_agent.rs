@@ -41,14 +41,12 @@ pub struct OwnCluster {
     /// The cluster that the agent belonged to before it switched to a replacement. If a server of
     /// this cluster comes back, the cluster was only down, and the agent returns to it.
     earlier: Option<ClusterId>,
-    /// The number of servers in the agent's cluster, including failed ones but not those that have
-    /// left gracefully. The agent normally switches to another cluster only if that has at least
-    /// this many servers, so that one server which lost its data and started a new cluster cannot
-    /// attract the agent. The number is capped at three, because three servers are unlikely to
-    /// start a cluster by accident.
+    /// The remembered number of servers in the agent's cluster, including failed ones but not those
+    /// that have left gracefully. It is stored because, after a restart, gossip does not tell the
+    /// agent about servers that are down. `size_to_match` uses it as a lower bound.
     ///
-    /// It is stored because, after a restart, gossip does not tell the agent about servers that are
-    /// down.
+    /// The number is capped at three, because three servers are unlikely to start a cluster by
+    /// accident.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
@@ -93,7 +91,7 @@ impl OwnCluster {
     }
 
     /// True if the agent may use a server whose data belongs to `cluster`. A server without data
-    /// has the nil id.
+    /// has the nil id, which is treated like the id of any other cluster.
     pub fn may_use(&self, cluster: Uuid) -> bool {
         // Servers in dev mode (`is_temporary`) store nothing on disk, so they get a new cluster id
         // each time they restart. An agent of such a cluster must therefore accept any id.
@@ -149,8 +147,8 @@ impl OwnCluster {
     /// `own_id`.
     ///
     /// That is the number of servers that gossip lists for the agent's cluster, including those
-    /// that announce no cluster id. Gossip may have missed some servers, so the result is at least
-    /// the remembered `size`, unless the cluster has shrunk.
+    /// that announce no cluster id. This count has no cap. Gossip may have missed some servers, so
+    /// the result is at least the remembered (and capped) `size`, unless the cluster has shrunk.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -172,10 +170,11 @@ impl OwnCluster {
                 .iter()
                 .any(|server| server.has_uuid_of(cluster))
         };
-        // Only one cluster can be remembered for a later return. If the agent has switched before,
-        // overwrite that cluster only if gossip still lists a server of the current one, which is
-        // then more likely to come back.
-        if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
+        // Only one cluster can be remembered for a later return. The cluster that the agent is
+        // leaving displaces an older one only if gossip still lists one of its servers, because it
+        // is then more likely to come back.
+        let is_first_switch = self.earlier.is_none();
+        if is_first_switch || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
@@ -246,21 +245,16 @@ impl OwnCluster {
     /// Records which servers this agent may use, and which it must avoid because they belong to a
     /// different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_live_old_server: bool) {
-        let is_own = |server: &&PoolServer| match (self.id, server.tag) {
-            // This server does not gossip a cluster id. Use it, since nothing shows that it belongs
-            // to a different cluster.
-            (_, ClusterTag::Unknown) => true,
-            // The agent uses a live server that is too old to announce its cluster. A server that
-            // does announce one might belong to another cluster, so using it too could split the
-            // agent's requests between two clusters.
-            (None, _) if has_live_old_server => false,
-            // A server without data belongs to no cluster yet, so it cannot be in the wrong one.
-            (None, ClusterTag::Empty) => true,
-            // While the agent is still joining the pool, it may have seen only servers of a cluster
-            // that it will not choose. If it finds no cluster to choose afterwards, it has no
-            // reason to avoid a server.
-            (None, _) => !self.is_joining,
-            (Some(own_id), tag) => tag.cluster() == Some(own_id),
+        let (own_id, is_joining) = (self.id, self.is_joining);
+        let is_own = |server: &&PoolServer| {
+            // Nothing shows that a server without a cluster tag belongs to a different cluster.
+            if server.tag == ClusterTag::Unknown {
+                return true;
+            }
+            match own_id {
+                Some(own_id) => server.tag.cluster() == Some(own_id),
+                None => may_use_before_choosing(server.tag, has_live_old_server, is_joining),
+            }
         };
         self.servers = best(servers.iter().filter(is_own));
 
@@ -277,6 +271,20 @@ impl OwnCluster {
             self.foreign_addresses.remove(&server.address);
         }
     }
+}
+
+/// True if an agent that has not chosen a cluster yet may use a server that announces `tag`.
+fn may_use_before_choosing(tag: ClusterTag, has_live_old_server: bool, is_joining: bool) -> bool {
+    // The agent uses a live server that is too old to announce its cluster. A server that does
+    // announce one might belong to another cluster, so using it too could split the agent's
+    // requests between two clusters.
+    if has_live_old_server {
+        return false;
+    }
+    // A server without data belongs to no cluster yet, so it cannot be in the wrong one. Other
+    // servers are avoided while the agent is joining the pool, because it may have seen only
+    // servers of a cluster that it will not choose.
+    tag == ClusterTag::Empty || !is_joining
 }
 
 /// Updates the agent's cluster id, `own_id`, from the gossip tags of that cluster's servers.

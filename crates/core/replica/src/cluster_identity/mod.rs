@@ -48,8 +48,8 @@ pub enum ClusterTag {
 }
 
 /// Identifies a cluster. When an operator recovers a cluster from the data of a single server,
-/// `recoveries` goes up. Servers that missed the recovery keep the old value, and so count as a
-/// different cluster.
+/// `recoveries` goes up. Servers that missed the recovery keep the old value, so their whole
+/// `ClusterId` differs. Compare only `id` to tell whether two clusters are unrelated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterId {
     /// The random id that the cluster got when it was started.

@@ -1,9 +1,12 @@
 //! Decides which Tribune cluster serves Consul's agents, if several clusters share a gossip pool.
 //!
 //! Those agents use every server that advertises itself, whatever its cluster, so two clusters
-//! could grant the same lock. Each server therefore announces its cluster's priority, a [`Claim`],
+//! could grant the same lock. Each server therefore announces its cluster's [`Claim`] to the agents
 //! in a gossip tag. Only the cluster with the strongest claim may advertise itself.
-//! Invariant: servers that see the same members choose the same cluster.
+//!
+//! From weakest to strongest, the claims are `None`, `Reserved` (waiting to take over from Consul),
+//! `Ready` (able to serve the agents) and `Held` (they may be using the cluster). Invariant:
+//! servers that see the same members choose the same cluster.
 
 use std::collections::BTreeSet;
 
@@ -20,15 +23,12 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// Only one Tribune cluster in a gossip pool may serve Consul's agents. If a different cluster
-    /// has won that role, this is its id, and this server does not advertise itself to those
-    /// agents.
+    /// The id of the other cluster to which this server leaves Consul's agents: the one with the
+    /// strongest claim, or else the `awaited` one. While it is set, this server does not advertise
+    /// itself to those agents.
     pub winner: Option<Uuid>,
-    /// Only one Tribune cluster in a gossip pool may serve Consul's client agents. If that is a
-    /// different cluster from this one, this set names its servers, so that diagnostics can show
-    /// them to the operator. Otherwise the set is empty.
-    ///
-    /// If gossip lists no server of that cluster, the set holds the cluster's id instead.
+    /// The names of the `winner`'s servers, which diagnostics show to the operator. If the `winner`
+    /// is only awaited, no names are known, so the set holds its id. Empty without a `winner`.
     pub preferred: BTreeSet<String>,
     /// The id of another Tribune cluster that Consul's client agents were using before this server
     /// restarted, if gossip has had no news of that cluster since.
@@ -36,11 +36,10 @@ pub struct OtherServers {
     /// While the field is set, this server does not advertise itself to Consul's agents. The other
     /// cluster may only be down briefly, and the agents would end up using two clusters at once
     /// when it returns. Once gossip lists one of its servers, this becomes `None`, and the
-    /// clusters' announced priorities decide as usual which of them serves the agents.
+    /// clusters' announced claims decide as usual which of them serves the agents.
     pub awaited: Option<Uuid>,
     /// The strongest `Claim` that any server of this cluster announces. It says whether the cluster
-    /// is ready for Consul's agents or already in use by them. If the gossip pool contains a second
-    /// Tribune cluster, only the one with the stronger claim may serve those agents.
+    /// is ready for Consul's agents or already in use by them.
     pub own_claim: Claim,
     /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
     /// has failed or left.
@@ -52,17 +51,13 @@ pub struct OtherServers {
     pub were_met: bool,
 }
 
-/// A Tribune cluster that could serve Consul's agents. A gossip pool can contain several, for
-/// example if one was started by mistake. Only one may serve the agents, because they would
-/// otherwise spread their requests over clusters with different data.
-///
-/// `servers` includes failed servers, because they are expected to come back, but not those that
-/// have left.
+/// A Tribune cluster that could serve Consul's agents. `servers` includes failed servers, because
+/// they are expected to come back, but not those that have left.
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
-    /// True if the cluster stores its data on disk. If two clusters have the same priority for
-    /// serving Consul's agents, one that stores its data on disk wins.
+    /// True if the cluster stores its data on disk. Such a cluster wins a tie between equal claims
+    /// to Consul's agents.
     is_durable: bool,
     servers: BTreeSet<String>,
 }
@@ -80,64 +75,51 @@ impl OtherServers {
             .get(own_name)
             .and_then(ClaimTag::of)
             .unwrap_or_default();
-        let mut found = OtherServers {
-            awaited: own_tag.awaited,
-            ..OtherServers::default()
-        };
+        let in_datacenter = || members.values().filter(|member| is_of(member, datacenter));
+        let present = || in_datacenter().filter(|member| status(member) != PoolStatus::Left);
+
+        // Any news about a server of the awaited cluster ends the wait for that cluster, even the
+        // news that the server has left the pool.
+        let awaited = own_tag.awaited.filter(|awaited| {
+            !in_datacenter()
+                .filter_map(cluster_and_claim_of)
+                .any(|(id, _)| id == *awaited)
+        });
+        let lists_consul_server =
+            in_datacenter().any(|member| Program::of(member).is_consul_server());
+        let were_met = present().any(|member| is_own_and_has_met_others(member, own_cluster));
 
         let mut contenders = SortedMap::<Uuid, Contender>::new();
-        for member in members.values().filter(|member| is_of(member, datacenter)) {
-            found.lists_consul_server |= Program::of(member).is_consul_server();
-            let cluster_and_claim = cluster_and_claim_of(member);
-            let is_awaited = cluster_and_claim.is_some_and(|(id, _)| found.awaited == Some(id));
-            // `awaited` is another Tribune cluster, which Consul's agents were using before this
-            // server restarted. This server does not serve those agents until gossip has told it
-            // what became of that cluster. Any news about one of that cluster's servers ends the
-            // wait, even the news that the server has left the pool.
-            if is_awaited {
-                found.awaited = None;
-            }
-            if status(member) == PoolStatus::Left {
-                continue;
-            }
-            let has_met_other_servers = member.tags.get(MET_SERVERS).is_some();
-            if has_met_other_servers {
-                found.were_met |= cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster);
-            }
-            if let Some((id, claim)) = cluster_and_claim {
+        for member in present() {
+            if let Some((id, claim)) = cluster_and_claim_of(member) {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
-
-        // A gossip pool may contain several Tribune clusters (`contenders`), but only the one with
-        // the highest priority may serve Consul's client agents. Look up the priority of our own
-        // cluster, to compare it with the others below. It is `None` if our servers have not
-        // announced their cluster id and priority yet, and the comparison is then skipped.
-        let own_ranked_claim = own_cluster
+        // This cluster is not a contender until its servers have announced its id and its claim.
+        let contending_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
-        found.own_claim = own_ranked_claim.unwrap_or(own_tag.claim);
-        let first_ranked = contenders
+        let strongest = contenders
             .into_iter()
             .max_by_key(|(id, contender)| (contender.claim, contender.is_durable, *id));
-        if let Some((id, strongest)) = first_ranked
-            && Some(id) != own_cluster
-            && own_ranked_claim.is_some_and(|claim| must_yield(claim, strongest.claim))
-        {
-            found.winner = Some(id);
-            found.preferred = strongest.servers;
-        } else if let Some(id) = found.awaited {
-            // Only one Tribune cluster in a gossip pool may serve Consul's agents. Before this
-            // server restarted, that was a different cluster, `id`, and gossip has no news of it
-            // yet. Assume that it still serves the agents. Recording it as the `winner` keeps this
-            // server from serving them too.
-            //
-            // `preferred` normally names the winner's servers, for diagnostics. We do not know
-            // their names, so store the cluster's id instead.
-            found.winner = Some(id);
-            found.preferred = [id.to_string()].into();
+        let stronger_rival = strongest.filter(|(id, rival)| {
+            Some(*id) != own_cluster
+                && contending_claim.is_some_and(|claim| must_yield(claim, rival.claim))
+        });
+
+        let (winner, preferred) = match (stronger_rival, awaited) {
+            (Some((id, rival)), _) => (Some(id), rival.servers),
+            (None, Some(id)) => (Some(id), BTreeSet::from([id.to_string()])),
+            (None, None) => (None, BTreeSet::new()),
+        };
+        OtherServers {
+            winner,
+            preferred,
+            awaited,
+            own_claim: contending_claim.unwrap_or(own_tag.claim),
+            lists_consul_server,
+            were_met,
         }
-        found
     }
 
     /// True while a new cluster must not answer Consul's agents, because it has seen another
@@ -148,33 +130,29 @@ impl OtherServers {
     /// Returns false if this cluster had already announced itself to Consul's agents before it saw
     /// the other servers, because the agents may depend on it.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
-        // `mode` is `None` until the leader has stored whether this cluster accepts requests. Until
-        // then, return true, so that Consul's agents are refused, if the gossip pool has shown us
-        // another cluster that may hold the real data. Do not refuse them if `own_claim` shows that
-        // this cluster has already offered to serve them.
         let has_decided = mode.is_some();
         let has_met_other_servers = self.were_met;
         !has_decided && has_met_other_servers && self.own_claim == Claim::None
     }
 }
 
-/// Reads a server's cluster id and that cluster's `Claim` from the server's gossip tags. Returns
-/// `None` if either is missing.
-///
-/// A `Claim` is a priority. Of all Tribune clusters in the gossip pool, only the one with the
-/// highest priority may act as the servers of Consul's client agents.
+/// True if `member` has seen another cluster's servers, and may belong to `own_cluster`. A server
+/// that announces no cluster id counts too, because it may be a newcomer to this cluster.
+fn is_own_and_has_met_others(member: &Member, own_cluster: Option<Uuid>) -> bool {
+    member.tags.get(MET_SERVERS).is_some()
+        && cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster)
+}
+
+/// Reads a server's cluster id and that cluster's `Claim` to Consul's agents from the server's
+/// gossip tags. Returns `None` if either is missing.
 fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     let tag = ClaimTag::of(member)?;
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// A gossip pool can contain several Tribune clusters, but only one may serve Consul's client
-/// agents. Returns true if this cluster must leave them to a rival. `own_claim` is our priority for
-/// serving them, and `strongest_claim` is the rival's.
-///
-/// Call this only if the rival has a higher priority, or has won the tie-break between equal
-/// priorities. Losing a tie-break matters only if both clusters are ready to serve the agents or
-/// already do. Otherwise neither is trying to serve them, and this returns false.
+/// True if this cluster must leave Consul's agents to the first-ranked rival cluster, whose claim
+/// is stronger or has won a tie-break. Losing a tie-break matters only if this cluster is ready to
+/// serve the agents or already does.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

@@ -293,8 +293,8 @@ impl SentEntries {
         });
         messages.reverse();
 
-        // Do not remember appends without entries. Raft uses those to announce a new commit index,
-        // so each of them must be sent.
+        // Do not remember appends without entries, because a later call may use one to announce a
+        // newer commit index. Within this call, the last copy already has the newest index.
         self.appends.extend(
             seen_in_this_call
                 .into_iter()

@@ -147,8 +147,8 @@ impl Membership {
     /// to another cluster.
     ///
     /// Either server may hold an outdated `Hello` of the other. So from time to time, this returns
-    /// two messages to send to the server `id`: our current `Hello`, and its own last one, which
-    /// asks it for a fresh one.
+    /// two messages to send to the server `id`: our current `Hello`, and its own last one. Sending
+    /// a server its own `Hello` is the protocol's way to ask it for a fresh one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
         let own_hello = self.own_hello.as_ref()?;
         let their_hello = self.met.ignore(id, now)?;
@@ -164,8 +164,9 @@ impl Membership {
     pub fn formed_elsewhere(&self) -> Option<&Hello> {
         let expected = self.own_hello.as_ref()?.bootstrap_expect;
         self.introduced().find(|other| {
-            let is_formed = other.is_member && other.has_leader && !other.cluster_id.is_nil();
-            is_formed && other.bootstrap_expect == expected
+            let is_in_working_cluster =
+                other.is_member && other.has_leader && !other.cluster_id.is_nil();
+            is_in_working_cluster && other.bootstrap_expect == expected
         })
     }
 
@@ -187,10 +188,11 @@ impl Membership {
     }
 
     /// Guesses the cluster id that this server should announce while it is joining a cluster, and
-    /// has not received the id through Raft yet. The guess matters, because servers that announce
-    /// different ids ignore each other.
+    /// has not received the id through Raft yet. The caller passes the guess to `tick` as
+    /// `wanted.id`. It matters because servers that announce different ids ignore each other.
     ///
-    /// Returns `None` if the leader has announced no id, and there is no previous guess either.
+    /// Returns `None` if neither the leader nor this server announces an id, or if the leader is
+    /// silent and neither it nor any voter has announced one as a member.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
         let current_guess = self
             .announced_cluster(leader)
@@ -257,11 +259,12 @@ impl Membership {
     }
 
     /// Forgets servers that have gone silent, and updates the `Hello` message in which this server
-    /// describes itself. `wanted` is the cluster that this server wants to join while it has no
-    /// data.
+    /// describes itself. `wanted` names the cluster to announce while the replicated state has no
+    /// cluster id.
     ///
     /// Returns that `Hello` if it must be passed to the network layer, because it has changed or
-    /// has not been passed on yet.
+    /// has not been passed on yet (`published.is_introduced` is false). While this server is
+    /// joining the gossip pool, the `Hello` is updated but held back.
     pub fn tick(
         &mut self,
         now: Duration,

@@ -96,11 +96,8 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
-                // This function lists the ACL rules that a token has used, and its result has a
-                // size limit. Once the result is half full, add only rules that it does not list
-                // yet, so that as many different rules as possible fit. A rule may appear once for
-                // requests with a token, and once for requests without one. `used.client` is set
-                // only for the latter.
+                // A rule may be listed once for requests with a token, and once for requests
+                // without one. `used.client` is set only for the latter.
                 let is_without_token = used.client.is_some();
                 let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
                 is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2

@@ -142,6 +142,7 @@ impl Admission {
 
         let author = match self.authorize(leader.apply.view(), &write) {
             Err(denial) => return AdmissionResult::Failed(denial.into()),
+            // The ACL check has already decided the outcome, so the write needs no log entry.
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             // The log entry records who made the write, by the accessor id of the caller's ACL
             // token. No author is recorded if the caller is a server, or if ACLs are disabled.

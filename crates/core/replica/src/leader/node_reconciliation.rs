@@ -2,12 +2,12 @@
 //! the pool with a passing `serfHealth` check, makes the check of a failed agent critical, and
 //! deregisters agents that have left. Agents of other clusters are ignored.
 //!
-//! Changes in the pool, writes to nodes, and a periodic timer put node names into a queue. Each
-//! `tick` compares a batch of them with the catalog, and returns one command with the corrections.
-//! The leader also updates all nodes after the datacenter has been renamed.
+//! Pool changes, writes to nodes, and timers (`queue_due_nodes`) put node names into a queue. Each
+//! `tick` corrects a batch of them, and nodes that store an old name of the datacenter. `PoolNodes`
+//! also tells other modules about the pool, such as whether it calls for standby.
 //!
-//! Invariants: apart from such a rename, a node that has no `serfHealth` check and is not in the
-//! pool never changes. The leader does not remove its own node.
+//! Invariants: apart from a new datacenter name, a node that has no `serfHealth` check and is not
+//! in the pool never changes. The leader does not remove its own node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,6 +33,9 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// node. A leader that has itself been down for a long time also waits this long before it marks
 /// missing nodes as failed.
 const RETURN_TIME: Duration = Duration::from_secs(5);
+
+/// The end of a wait for gossip to catch up, until the next `tick` starts that wait.
+const WAIT_NOT_STARTED: Option<Duration> = None;
 
 /// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
 /// also bounds the log entry with the resulting changes.
@@ -121,7 +124,9 @@ pub(crate) struct PoolNodes {
     /// copied from `members`, so that the check on every write need not scan the whole pool.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
-    /// True once `members` is known to contain every member of the pool.
+    /// True once `members` is known to contain every member of the pool. `replica::cluster` reads
+    /// this to decide whether to start or abandon a cluster. `tick` does not: it relies on the
+    /// timers that `begin` sets, which give missing agents time to rejoin.
     pub is_complete: bool,
     /// The lower-case names of the nodes that are waiting to be compared with the gossip pool.
     queue: BTreeSet<NodeName>,
@@ -143,7 +148,7 @@ pub(crate) struct PoolNodes {
     /// in noticing that the agent has returned or been replaced. So the leader waits a moment
     /// before it changes the catalog to match gossip.
     ///
-    /// The value is the time at which that wait ends. It is `None` until `tick` sets it.
+    /// The value is the time at which that wait ends. `tick` replaces `WAIT_NOT_STARTED` by it.
     awaiting_gossip: SortedMap<NodeName, Option<Duration>>,
     /// True once no catalog node stores an outdated name of the datacenter. After a rename, the
     /// leader rewrites such nodes in batches.
@@ -237,6 +242,7 @@ impl PoolNodes {
 
     /// Tells whether Consul servers are alive in the pool, and whether they could elect a leader.
     pub fn consul_quorum(&self) -> ConsulQuorum {
+        // `standby_causes` includes all Consul servers, so the whole pool need not be scanned.
         let living = self
             .standby_causes
             .iter()
@@ -304,7 +310,7 @@ impl PoolNodes {
             if may_have_outdated_gossip(view, member) {
                 // Give gossip time to catch up before the catalog is corrected. The next call of
                 // `tick` starts that wait.
-                self.awaiting_gossip.entry(name).or_default();
+                self.awaiting_gossip.entry(name).or_insert(WAIT_NOT_STARTED);
             } else {
                 self.queue.insert(name);
             }

@@ -84,6 +84,19 @@ struct StepTimes {
     decided_at: Option<Duration>,
 }
 
+impl StepTimes {
+    /// Returns the time from which a node's timeout for applying the new values is counted.
+    ///
+    /// A further node may join the step during its `hold` time. Its timeout counts from the end of
+    /// `hold`, because counted from the start of the step, it might already have expired.
+    fn timeout_start(&self, hold: Duration) -> Duration {
+        match self.all_applied_at {
+            Some(all_applied_at) => all_applied_at + hold,
+            None => self.began_at,
+        }
+    }
+}
+
 /// The leader's decision about the current step of a staged rollout of key changes.
 enum Verdict {
     /// The nodes that have received the new key values so far are fine, so the values may go to the
@@ -106,7 +119,26 @@ impl Pushes {
     ///   at most `QUICK_NODES_MAX` nodes have the values.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
-        let earlier = self.reports.remove(&node);
+        let is_stored = self.replace_report(now, &node, report);
+        if !is_stored {
+            return false;
+        }
+
+        let state_has_prefixes = view.pushes().follows(&node).eq(&prefixes(report));
+        let must_prove_alive = view
+            .pushes()
+            .running()
+            .any(|rollout| has_quick_reports(rollout) && rollout.witnesses.contains_key(&node));
+        if !state_has_prefixes && view.catalog().node(&node).is_some() {
+            self.changed_nodes.insert(node);
+        }
+        state_has_prefixes && !must_prove_alive
+    }
+
+    /// Replaces the stored status report of `node`. Returns false if the new report exceeds a
+    /// memory limit, which leaves the node without any stored report.
+    fn replace_report(&mut self, now: Duration, node: &NodeName, report: &NodeReport) -> bool {
+        let earlier = self.reports.remove(node);
         self.bytes -= earlier.as_ref().map_or(0, |earlier| earlier.bytes);
         let kept = self.shortened(report);
         let bytes = size_of::<StoredReport>() + encoded_bytes(&kept);
@@ -126,16 +158,7 @@ impl Pushes {
         };
         self.bytes += bytes;
         self.reports.insert(node.clone(), stored);
-
-        let state_has_prefixes = view.pushes().follows(&node).eq(&prefixes(report));
-        let must_prove_alive = view
-            .pushes()
-            .running()
-            .any(|rollout| has_quick_reports(rollout) && rollout.witnesses.contains_key(&node));
-        if !state_has_prefixes && view.catalog().node(&node).is_some() {
-            self.changed_nodes.insert(node);
-        }
-        state_has_prefixes && !must_prove_alive
+        true
     }
 
     /// Returns as much of a node's report as the leader has memory to store. First the list of
@@ -173,8 +196,9 @@ impl Pushes {
         let mut bytes = 0;
         for (node, stored) in self.reports.iter_from(Excluded(after)) {
             let mut report = stored.with_age(now);
-            // `keep` cuts the report down to the parts that concern `prefix`.
-            if report.keep(prefix, &RowFilter::new(&Permissions::All)) {
+            // `HeldReport::keep` cuts the report down to the parts that concern `prefix`.
+            let concerns_prefix = report.keep(prefix, &RowFilter::new(&Permissions::All));
+            if concerns_prefix {
                 bytes += encoded_bytes(&report);
                 page.push(report);
             }
@@ -236,7 +260,7 @@ impl Pushes {
         self.bytes -= outdated.map(|(_, stored)| stored.bytes).sum::<usize>();
 
         let mut commands = Vec::new();
-        if let Some(command) = self.follow_command() {
+        if let Some(command) = self.record_prefixes_command() {
             commands.push(command);
         }
         self.tick_rollouts(now, view, &mut commands);
@@ -278,7 +302,7 @@ impl Pushes {
 
     /// Returns a command that records in the replicated state which key prefixes each node syncs to
     /// local files. It covers only the nodes whose prefixes have changed.
-    fn follow_command(&mut self) -> Option<PushCommand> {
+    fn record_prefixes_command(&mut self) -> Option<PushCommand> {
         let mut nodes = Vec::new();
         let mut bytes = 0;
         while bytes < PAGE_BYTES
@@ -323,22 +347,15 @@ impl Pushes {
         let followers = rollout.followers(view.catalog(), view.pushes());
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
-        // Once all nodes in this stage of the rollout have applied the new KV values, the leader
-        // watches their health for the time `hold`. A further node may join the stage during that
-        // time. Count its `timeout` from the end of `hold`, because counted from the start of the
-        // stage, it might already have expired.
-        let timeout_start = match times.all_applied_at {
-            Some(all_applied_at) => all_applied_at + hold,
-            None => times.began_at,
-        };
-        let is_late = now >= timeout_start + timeout;
+        let is_late = now >= times.timeout_start(hold) + timeout;
         if let Some(worst) = self.worst_lagging_node(now, rollout, &followers) {
             return stop_reason(&worst, is_late, timeout).map(Verdict::Stop);
         }
 
         // Phase 2: wait for the `hold` time. Then stop the rollout if a health check has turned
         // critical or a service has disappeared.
-        let hold_end = *times.all_applied_at.get_or_insert(now) + hold;
+        let all_applied_at = *times.all_applied_at.get_or_insert(now);
+        let hold_end = all_applied_at + hold;
         if now < hold_end {
             return None;
         }

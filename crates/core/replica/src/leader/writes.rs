@@ -1,13 +1,13 @@
-//! The writes of a leader, from their arrival until their entries are applied. A write waits in a
-//! queue until the log has room. It is then admitted (checked, and stamped with its author and
-//! time) and appended. Its outcome is known only once the entry is applied, and another server may
-//! lead by that time. So the leader remembers who waits for each index and term.
+//! The writes of a leader, from their arrival until their entries are applied. Another server may
+//! lead by that time, so the leader remembers who waits for each index and term.
 //!
-//! `DiskSpace::admits` may refuse a write for a full disk, and `has_room` for too many pending
-//! bytes. `log_accepts` refuses nothing: it only decides whether the write waits in the queue.
+//! A client's write meets four checks. The leader's own commands meet only the last.
+//! 1. `DiskSpace::admits` refuses it if the disk is too full.
+//! 2. `log_accepts` refuses nothing: it decides whether the write must first wait in a queue.
+//! 3. `has_room` refuses it if too many bytes are pending.
+//! 4. `admit` checks the command and its caller, and stamps it with its author and time.
 //!
-//! An origin is a unique id that a write keeps when it is resent. If the leader is replaced, writes
-//! with an origin can go to the next leader: the state recognises them and applies each once.
+//! An origin is a unique id that a write keeps when it is resent, so that it is applied only once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -180,14 +180,14 @@ impl Writes {
         context: &mut WriteContext<'_>,
         write: PendingWrite,
     ) -> Result<(), ClusterError> {
-        let space_check = self.disk_space.admits(&write.command);
-        let has_space = space_check.is_ok();
         // While another server is expected to take over, queue a write that does not fit on this
         // disk instead of refusing it. The next leader may have room for it.
         let expects_takeover = context.now < self.takeover_until;
-        if !expects_takeover {
-            space_check?;
-        }
+        let has_space = match self.disk_space.admits(&write.command) {
+            Ok(()) => true,
+            Err(_) if expects_takeover => false,
+            Err(error) => return Err(error),
+        };
         // If no other write is queued and the log has room, append this write at once. Its encoded
         // size is not known yet, so ask for room for the largest possible entry.
         if has_space && self.proposals.queue_is_empty() && log_accepts(context, ENTRY_BYTES_MAX) {
@@ -324,7 +324,7 @@ impl Writes {
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
         // Keep the log entry, so that this server can send the write to the next leader if it loses
         // the leadership. That is safe only if the write has an `origin`, the id by which
-        // duplicates are detected.
+        // duplicates are detected. `propose` has consumed the entry, so read it back from the log.
         let data = if origin.is_some() {
             context.consensus.last_entry().map(|entry| (entry, caller))
         } else {
@@ -404,7 +404,8 @@ impl Writes {
         }
     }
 
-    /// Refuses the queued writes whose requesters have given up.
+    /// Refuses the queued writes whose requesters have given up. The error is `Overloaded`, because
+    /// the log could not take these writes before their deadline.
     pub fn refuse_late(&mut self, now: Duration) {
         let is_late = |write: &PendingWrite| write.deadline.is_some_and(|deadline| deadline <= now);
         self.refuse_queued(|write| {
@@ -489,8 +490,9 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     // - The entries that a leader writes right after its election. They may create the ACL token
     //   that the new write uses.
     // - The last entry of a restore. It may release locks, and so start lock delays.
-    let awaits_own_entries = context.apply.at() < registered_through.max(restored_through);
-    if consensus.is_handing_over() || awaits_own_entries {
+    let awaits_election_entries = context.apply.at() < registered_through;
+    let awaits_restore = context.apply.at() < restored_through;
+    if consensus.is_handing_over() || awaits_election_entries || awaits_restore {
         return false;
     }
     let unsynced_bytes = consensus.unsynced_bytes();

@@ -207,9 +207,9 @@ impl FairLimit {
     }
 }
 
-/// Decides whether to admit a client's request even if the rate limit `overall` is used up.
-/// This keeps busy clients from locking out the others. The client qualifies if its ACL token and
-/// its address have each used less than an equal share of the limit.
+/// Decides whether to admit a client's request even if the rate limit `overall` is used up. This
+/// keeps busy clients from locking out the others. The client qualifies if it competes with other
+/// ACL tokens or addresses, and has used less than its equal share wherever it competes.
 fn may_borrow(overall: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
     // The overall rate is divided equally among the active ACL tokens, and separately among the
     // addresses. So a share with a lower rate means that the client has competitors.

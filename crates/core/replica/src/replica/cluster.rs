@@ -1,13 +1,13 @@
 //! Decides which cluster this server announces, and whether it starts, joins or leaves a cluster.
 //! The `bootstrap` module has the rules; this module finds the facts for them.
 //!
-//! A server that starts without data can create a new cluster next to an existing one, which holds
-//! the real data. There are two remedies:
+//! A server that starts without data can create a new cluster next to an *established* one (tagged
+//! `ClusterTag::Of`), which holds the real data. There are two remedies:
 //!
-//! - The new cluster goes into standby, in which it refuses ordinary writes (`stand_by_if_new`).
-//!   This can be undone, so it may be enough that the cluster is young, or that it is unused.
-//! - Its server "gives way": it stops, drops its data and joins the existing cluster. `give_way`
-//!   does this if the cluster is both young and unused, and `give_up_forming` if it never formed.
+//! - Standby, in which the new cluster refuses ordinary writes (`stand_by_if_new`). This can be
+//!   undone, so it may be enough that the cluster `is_young`, or that it `is_unused`.
+//! - The server "gives way": it stops, drops its data and joins the established cluster. `give_way`
+//!   needs the stricter `is_disposable`, and `give_up_forming` a cluster that never formed.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::cluster_settings::{GateSource, Mode, SystemCommand};
@@ -245,8 +245,10 @@ fn has_operator_feature_gate(view: &View) -> bool {
     gates.any(|gate| gate.source == GateSource::Operator)
 }
 
-/// True if a user has registered a node, service or check in the catalog. The node of the server
-/// with the Raft id `moving_server` is skipped.
+/// True if a user has registered a node, service or check in the catalog.
+///
+/// `moving_server` is the Raft id of a server that is about to move to another cluster. Its node is
+/// skipped, because its agent will register the same services and checks there.
 fn has_user_registration(view: &View, moving_server: Option<u64>) -> bool {
     let catalog = view.catalog();
     let moving_node = moving_server
@@ -291,9 +293,6 @@ pub(super) fn give_way(
     members: &Members,
     tag: ClusterTag,
 ) -> Result<(), Fatal> {
-    // This server decides only once it knows the whole gossip pool. The pool may contain several
-    // established clusters, and the one with the most agents must be chosen.
-    let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
     // This server may delete its data only if its cluster has just started and holds no user data.
     // Its gossip tag is `ClusterTag::New` only in that case (see `is_disposable`).
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
@@ -302,6 +301,9 @@ pub(super) fn give_way(
     // Do not drop this server's data to join another cluster while the log has unapplied entries,
     // because they may contain user data that is not visible yet.
     let has_unapplied_entries = replica.log.consensus.last_index() > replica.log.apply.at();
+    // This server decides only once it knows the whole gossip pool. The pool may contain several
+    // established clusters, and the one with the most agents must be chosen.
+    let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
     }
@@ -311,7 +313,10 @@ pub(super) fn give_way(
         pool: replica.leadership.tasks.pool.members(),
     };
     match own_cluster.successor() {
-        Some((name, cluster)) => Err(Fatal::GivesWay { name, cluster }),
+        Some((name, established)) => Err(Fatal::GivesWay {
+            name,
+            cluster: established,
+        }),
         None => Ok(()),
     }
 }
@@ -336,9 +341,10 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     if !replica.log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
-    // Except in these two cases, keep the Raft log: this server might already be a member of the
-    // formed cluster, and merely lag behind.
-    if !is_forming_alone(replica, members) && !is_refused_as_unformed(replica) {
+    // Keep the Raft log unless it is known to be useless. This server might already be a member of
+    // the formed cluster, and merely lag behind.
+    let is_log_useless = is_forming_alone(replica, members) || is_refused_as_unformed(replica);
+    if !is_log_useless {
         return Ok(());
     }
     let Some(other) = replica.membership.formed_elsewhere() else {
@@ -392,9 +398,9 @@ fn has_learner_with_entries(replica: &ReplicaState, members: &Members) -> bool {
         .any(|id| replica.log.consensus.has_entries(*id, missing_max))
 }
 
-/// Returns the number of servers in this server's cluster. A learner is not counted if its gossip
-/// tag names a different cluster. That can happen if this cluster added an empty server, which then
-/// joined the other cluster instead.
+/// Returns the number of servers in this server's cluster, which is at least 1 for this server
+/// itself. A learner is not counted if its gossip tag names a different cluster. That can happen if
+/// this cluster added an empty server, which then joined the other cluster instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let view = replica.log.view();

@@ -60,11 +60,9 @@ pub(super) fn request(
         return;
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
-    if let Some(answer) = replica
-        .requests
-        .forwarding
-        .add(request_id, work, origin, deadline)
-    {
+    // Queueing fails this request if the queue is full, or an earlier copy that it replaces.
+    let forwarding = &mut replica.requests.forwarding;
+    if let Some(answer) = forwarding.add(request_id, work, origin, deadline) {
         effects.push(client_effect(answer));
     }
 }
@@ -193,23 +191,43 @@ fn answer_own_signal(
         (SignalProgress::TransferBegun, Some(origin)) => {
             let deadline = replica.clock.now() + transfer::time_max(replica);
             let work = LeaderWork::Signal(signal);
-            let forwarding = &mut replica.requests.forwarding;
-            if let Some(answer) = forwarding.take_back(origin, request_id, work, deadline) {
-                effects.push(client_effect(answer));
-            }
+            queue_for_next_leader(replica, origin, request_id, work, deadline, effects);
             return;
         }
         // The next leader would have to report how the transfer ended. But the queue of requests
         // for that leader is keyed by a unique id (`origin`), and this request has none.
         (SignalProgress::TransferBegun, None) => Err(ClusterError::LeadershipLost),
     };
-    if let Some(origin) = origin {
-        replica.requests.forwarding.end(origin);
-    }
+    close_origin(replica, origin);
     effects.push(Effect::Signalled {
         request: request_id,
         result,
     });
+}
+
+/// Records that a request of this server's own client is finished, and will not be retried. Does
+/// nothing if a client agent has assigned the `origin`, or if the request has none because this is
+/// the cluster's only server.
+fn close_origin(replica: &mut ReplicaState, origin: Option<Origin>) {
+    if let Some(origin) = origin {
+        replica.requests.forwarding.end(origin);
+    }
+}
+
+/// Queues a request that this leader cannot finish, so that it is sent to the next leader. If an
+/// earlier copy of the request is queued already, that copy fails.
+fn queue_for_next_leader(
+    replica: &mut ReplicaState,
+    origin: Origin,
+    request_id: RequestId,
+    work: LeaderWork,
+    deadline: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    let forwarding = &mut replica.requests.forwarding;
+    if let Some(replaced) = forwarding.take_back(origin, request_id, work, deadline) {
+        effects.push(client_effect(replaced));
+    }
 }
 
 /// Carries out a request that another server has forwarded for one of its clients.
@@ -296,7 +314,8 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// Carries out a signal, which the leader handles in memory, without a log entry.
+/// Carries out a signal, which the leader handles in memory, without a log entry. A follower gets
+/// here only for `Signal::Members` with a client that accepts a stale answer.
 fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgress {
     // The data format that the cluster has enabled, including an upgrade that is not applied yet.
     let cluster_level = autopilot::level(replica);
@@ -362,6 +381,8 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
             state.tokens.keep(node, tokens);
             SignalOutcome::Done
         }
+        // Proxies report the calls between services. `Signal::Traffic` and `Signal::Calls` read the
+        // stored counts.
         Signal::ReportTraffic(service, sources) => {
             state.traffic.add_counts(moment, service, sources);
             SignalOutcome::Done
@@ -408,10 +429,7 @@ pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect
         } = answer;
         match (requester, origin) {
             (Requester::Client(request), origin) => {
-                // `end` ignores an origin that a client agent has assigned.
-                if let Some(origin) = origin {
-                    replica.requests.forwarding.end(origin);
-                }
+                close_origin(replica, origin);
                 effects.push(Effect::Reply { request, result });
             }
             (Requester::Server(to), Some(origin)) => {
@@ -437,10 +455,7 @@ pub(super) fn lose_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>)
         match write {
             LostWrite::Repeatable(request, origin, command, options) => {
                 let work = LeaderWork::Write(command, options);
-                let forwarding = &mut replica.requests.forwarding;
-                if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
-                    effects.push(client_effect(answer));
-                }
+                queue_for_next_leader(replica, origin, request, work, deadline, effects);
             }
             LostWrite::Failed(request, error) => {
                 effects.push(Effect::Reply {

@@ -36,8 +36,9 @@ pub(super) fn publish(
     } else {
         None
     };
-    // `cause` says why the cluster has no leader. Whenever it changes, pass it on at once, so that
-    // clients can be told. Notify the operator only after the same cause has lasted for a while.
+    // Record `cause`, the reason why the cluster has no leader. Whenever it changes (`is_changed`),
+    // pass it on at once, so that clients can be told. Notify the operator only after the same
+    // cause has lasted for a while (`is_notice_due`).
     let (is_changed, is_notice_due) = replica
         .membership
         .published

@@ -29,20 +29,14 @@ use crate::leader::disk_space::DiskSpace;
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let consensus = &replica.log.consensus;
     let previous = &replica.role;
-    let leadership = &replica.leadership;
-    let last_index = consensus.last_index();
-    // While the leader has a read lease, the threads that serve requests answer reads without
-    // asking Raft. Do not tell them of a new leader's lease until it has applied the entries that
-    // register its own node in the catalog. Otherwise the first reads in a new cluster could find
-    // an empty catalog.
-    let may_show_lease = replica.log.apply.at() >= registered_through(replica);
+    // `caught_up` concerns only the start of this server, so it stays set once it is true.
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
     // Until then, tell the threads that serve requests that there is no leader.
-    let is_about_to_lead = consensus.is_elected() && !previous.is_leader;
+    let is_elected_but_not_leading = consensus.is_elected() && !previous.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
-        leader: if is_about_to_lead {
+        leader: if is_elected_but_not_leading {
             NO_LEADER
         } else {
             consensus.leader()
@@ -53,13 +47,9 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),
-        lease_until: if may_show_lease {
-            leadership.lease.until()
-        } else {
-            Duration::ZERO
-        },
+        lease_until: visible_lease_end(replica),
         committed: consensus.committed(),
-        last: last_index,
+        last: consensus.last_index(),
         snapshot_index: snapshot.map_or(0, |snapshot| snapshot.index),
         snapshot_term: snapshot.map_or(0, |snapshot| snapshot.term),
         disk: replica.log.disk.health(),
@@ -69,6 +59,16 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.role = role;
     replica.leadership.succession.follow(role.leader);
     replica.outbox.publish_role(role, effects);
+}
+
+/// Returns the time until which the threads that serve requests may answer reads without asking
+/// Raft. A new leader shows them no read lease until it has registered itself in the catalog.
+fn visible_lease_end(replica: &ReplicaState) -> Duration {
+    if replica.log.apply.at() < registered_through(replica) {
+        return Duration::ZERO;
+    }
+    let leadership = &replica.leadership;
+    leadership.lease.until()
 }
 
 /// True once this server has caught up after its start, so that a read from it cannot return older
@@ -86,9 +86,15 @@ fn is_state_current(replica: &ReplicaState) -> bool {
         && log.apply.at() >= registered_through(replica)
 }
 
-/// The index of the last log entry with which this leader added itself to the catalog, or 0 on a
-/// follower. Reads wait until this index is applied. Otherwise the first reads in a new cluster
-/// could find an empty catalog.
+/// The index of the last log entry with which this leader added itself to the catalog. On a
+/// follower it is 0, which delays nothing.
+///
+/// Reads wait for this index, or the first reads in a new cluster could find an empty catalog. Each
+/// kind of read has its own gate:
+///
+/// - `visible_lease_end` holds back the reads that the leader answers without asking Raft.
+/// - `is_state_current` holds back the first reads after this server's start.
+/// - `holds_reads` holds back the read index requests of followers.
 pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     if replica.role.is_leader {
         replica.leadership.tasks.state.registered_through
@@ -106,10 +112,6 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
-        // A new leader first writes a few log entries of its own, up to the index
-        // `registered_through`. For example, they register the leader in the catalog. Hold reads
-        // back until those entries are committed, or the first reads in a new cluster could find an
-        // empty catalog.
         return consensus.committed() < registered_through(replica);
     }
     // If the cluster has no id yet, it is new. Reads must then wait for the first log entries,
@@ -187,7 +189,8 @@ fn start_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The current health of this server's disk.
+/// Works out the current health of this server's disk, from its free space and from whether a write
+/// has stalled.
 pub(super) fn disk_health(replica: &ReplicaState) -> DiskHealth {
     match replica.disk_space() {
         DiskSpace::Unwritable => DiskHealth::Unwritable,

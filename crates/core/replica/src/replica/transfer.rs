@@ -2,9 +2,9 @@
 //! bad, and when an operator asks for it. That saves clients the silence before an election. `tick`
 //! finds a reason, picks a successor (`choose_successor`), and hands over.
 //!
-//! A disk is *full* if it has little or no space, *stalled* if one write takes very long, and
-//! *unwritable* if freeing space would not help. It is *blocked* if it has no space or is
-//! unwritable. A server's *delay* is the number of ticks that it takes to store a log entry.
+//! A disk is *full* (`DiskSpace::Low` or `Exhausted`), *stalled* if one write takes very long, or
+//! *unwritable* if freeing space would not help. *Blocked* means `Exhausted` or unwritable. A
+//! server's *delay* is the number of ticks that it takes to store a log entry.
 //!
 //! A leader with a bad disk still answers reads and renews sessions, but an election needs the
 //! disks of a majority. So it hands over only if its successor and a majority are doing better.
@@ -110,9 +110,9 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             fast_disk_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // The leader's disk has no space left, or is unwritable. The successor needs free space,
-        // and must store log entries faster than the leader. The leader's write stays unfinished
-        // for longer and longer, so even a slow server is eventually faster.
+        // `FullDisk` with no space left, or `UnwritableDisk`. The successor needs free space, and
+        // must store log entries faster than the leader. The leader's write stays unfinished for
+        // longer and longer, so even a slow server is eventually faster.
         _ => fast_disk_successor(replica, better_ticks_max, has_space),
     }
 }
@@ -214,8 +214,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // The leader's disk is full or unwritable, so it needs a successor with a fast disk. Send the
-    // followers a no-op log entry, to measure how long each takes to store it.
+    // A leader with a blocked disk needs a successor with a fast disk, so it tries to measure the
+    // followers' disks at every tick. A disk that is only almost full would lose space with each
+    // measurement, so `refresh_delays` below measures less often.
     if space.is_blocked() {
         probe_disks(replica);
     }
@@ -310,6 +311,7 @@ fn hand_over_reason(replica: &ReplicaState, now: Duration, space: DiskSpace) -> 
     if replica.membership.is_leaving || has_left {
         return Some(HandOver::Leaves);
     }
+    // `forwarding` tracks since when the current leader is known, even if that is this server.
     if replica.requests.forwarding.leader_age(now) < BAD_DISK_AFTER {
         return None;
     }

@@ -2,9 +2,12 @@
 //! is the winner. This file lists the other routes for the same host (the losers), each with the
 //! reason why it does not get the request.
 //!
-//! An entry's *rank* is its place in the normal order of routes. The rank compares `Priority`
-//! first, and then breaks ties. Its *precedence* holds the exceptions by which it loses despite its
-//! rank.
+//! `reason_for_losing` tries three kinds of reason, in this order:
+//!
+//! 1. The loser does not match the request.
+//! 2. It has the better *rank* (its `Priority`, plus tie-breaks), but an exception demotes it. The
+//!    entry's `precedence` holds those exceptions. A *closed* route is one that answers 503.
+//! 3. It has the worse rank.
 
 use std::cmp::Reverse;
 
@@ -157,7 +160,7 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
 /// 4. `FabioPattern`: a Fabio tag with a wildcard host, or with no host.
 /// 5. `Fallback`: the catch-all route for the load balancer's setting `service`.
 fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
-    use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
+    use Priority::{FabioHost, FabioPattern, Traefik};
 
     let Some(winner) = winner else {
         return "the request ends before any route".to_owned();
@@ -165,18 +168,13 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
     if winner.transport.is_tcp() != loser.transport.is_tcp() {
         return "a route of the other kind, TCP or HTTP, takes this host".to_owned();
     }
+    if let Some(reason) = reason_from_settings(winner.priority, loser.priority) {
+        return reason.to_owned();
+    }
+    if winner.priority == loser.priority {
+        return reason_for_losing_tie(loser, winner).to_owned();
+    }
     let reason = match (winner.priority, loser.priority) {
-        (Settings { .. }, Settings { .. }) => "it comes later in the setting routes",
-        (_, Fallback) => "it gets only what no other route takes",
-        (Settings { .. }, _) => "the setting routes comes before tags",
-        (Traefik(winning), Traefik(losing))
-            if winning == losing
-                && winner.transport == Transport::Https
-                && loser.transport == Transport::HttpOrHttps =>
-        {
-            TLS_COMES_FIRST
-        }
-        (winning, losing) if winning == losing => "it has the same priority, and sorts later",
         (Traefik(Reverse(winning)), Traefik(Reverse(losing))) if winning > losing => {
             return format!("its priority {losing} is below {winning}");
         }
@@ -190,6 +188,31 @@ fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
         _ => "its host is less specific",
     };
     reason.to_owned()
+}
+
+/// Explains the order of two routes if the load balancer's settings decide it: the winner is from
+/// the setting `routes`, or the loser is the catch-all route.
+fn reason_from_settings(winning: Priority, losing: Priority) -> Option<&'static str> {
+    use Priority::{Fallback, Settings};
+
+    match (winning, losing) {
+        (Settings { .. }, Settings { .. }) => Some("it comes later in the setting routes"),
+        (_, Fallback) => Some("it gets only what no other route takes"),
+        (Settings { .. }, _) => Some("the setting routes comes before tags"),
+        _ => None,
+    }
+}
+
+/// Explains why `loser` ranks after `winner`, although both routes have the same priority.
+fn reason_for_losing_tie(loser: &Route, winner: &Route) -> &'static str {
+    let is_traefik = matches!(winner.priority, Priority::Traefik(_));
+    let only_winner_has_tls =
+        winner.transport == Transport::Https && loser.transport == Transport::HttpOrHttps;
+    if is_traefik && only_winner_has_tls {
+        TLS_COMES_FIRST
+    } else {
+        "it has the same priority, and sorts later"
+    }
 }
 
 /// True if both priorities come from Fabio tags whose hosts have the same length, and are either

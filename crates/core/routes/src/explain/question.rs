@@ -53,15 +53,13 @@ impl Question {
         }
         let (listener, transport) = self.choose_listener(settings, url.scheme, url.host)?;
 
-        // Work out whether the simulated request uses TLS. It does if the listener requires TLS. It
-        // also does if the URL's scheme implies TLS, as `tls://` does, which matters for TCP
-        // listeners that accept both kinds of connection. To detect such a scheme, ask whether its
-        // `transport` would accept a connection without TLS.
-        let is_tls = false;
-        let accepts_plain_text = transport.accepts(is_tls);
+        // A scheme such as `tls://` implies TLS even on a TCP listener that accepts both kinds of
+        // connection.
+        let without_tls = false;
+        let scheme_implies_tls = !transport.accepts(without_tls);
         let request = Request {
             listener: &listener.name,
-            is_tls: listener.has_tls || !accepts_plain_text,
+            is_tls: listener.has_tls || scheme_implies_tls,
             method: if self.method.is_empty() {
                 "GET"
             } else {

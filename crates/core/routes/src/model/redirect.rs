@@ -60,6 +60,7 @@ impl Redirection {
         status: 414,
         location: String::new(),
     };
+    /// Refuses a request that names no host, if its redirect location would lack one too.
     const NO_HOST: Redirection = Redirection {
         status: 400,
         location: String::new(),
@@ -79,8 +80,11 @@ impl Redirection {
 
 impl Redirect {
     /// Returns the response for a request, or `None` if the redirect does not apply to it. The
-    /// request's path must already include the rewrites of earlier steps. A client that uses TLS to
-    /// a trusted proxy counts as using TLS, because it would otherwise be redirected forever.
+    /// response is normally a redirect, but may be one of the refusals `TOO_LONG` and `NO_HOST`.
+    ///
+    /// The request's path must already include the rewrites of earlier steps. A client that uses
+    /// TLS to a trusted proxy counts as using TLS, because it would otherwise be redirected
+    /// forever.
     pub fn apply(&self, request: &Request<'_>) -> Option<Redirection> {
         let request = &Request {
             is_tls: request.is_secure(),

@@ -112,10 +112,12 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // `redirect.apply` returns `None` for a redirect to the request's own URL. It needs the
-        // rewritten path, but `request` has the original one, so a route with rewrites is not
-        // checked.
-        is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
+        // A redirect needs the rewritten path, but `request` has the original one.
+        if !is_template || self.steps.iter().any(is_rewrite) {
+            return false;
+        }
+        // A template declines to redirect a request to its own URL.
+        redirect.apply(request).is_none()
     }
 
     /// Returns the route's redirects to HTTPS. If one of the route's IP allow or deny lists refuses

@@ -44,19 +44,16 @@ impl AllowedHosts {
         let pattern = host::name(pattern);
         let service_patterns = self.patterns_of(service);
 
-        if any_covers(service_patterns, pattern) {
+        // A service may use its own hosts, and the shared hosts that are not reserved for a
+        // particular service.
+        let are_all_shared =
+            || any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern);
+        let are_some_shared =
+            || any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern);
+        if any_covers(service_patterns, pattern) || are_all_shared() {
             return Claim::Whole;
         }
-        // The hosts that are open to all services exclude those reserved for a particular one.
-        if any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern) {
-            return Claim::Whole;
-        }
-        if any_overlaps(service_patterns, pattern) {
-            return Claim::Part;
-        }
-        // The service may use the matching hosts that are open to all services, unless the whole
-        // pattern is reserved for another service.
-        if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
+        if any_overlaps(service_patterns, pattern) || are_some_shared() {
             return Claim::Part;
         }
         Claim::Nothing

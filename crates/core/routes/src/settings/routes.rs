@@ -361,16 +361,18 @@ impl RouteReader<'_> {
         if own != Subset::All {
             return own;
         }
-        // A `split` block inherits the `tags` and `filter` of its route in two cases: if both name
-        // the same service, or if the route names no service at all.
-        let may_inherit = service == inherited.service || inherited.service.is_empty();
+        // A `split` block inherits the `tags` and `filter` of its route, unless the route names a
+        // different service.
+        let route_has_no_service = inherited.service.is_empty();
+        let may_inherit = service == inherited.service || route_has_no_service;
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
         // The top-level `tags` and `filter` apply if the top-level `service` is the backend's
         // service, or `*`. A route that names no service takes none, because each of its `split`
         // blocks is checked separately.
-        let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
+        let is_for_all_services = self.fallback.service == "*";
+        let matches_fallback = self.fallback.service == service || is_for_all_services;
         if !service.is_empty() && matches_fallback {
             return self.fallback.subset.clone();
         }

@@ -26,10 +26,9 @@ pub fn may_ask(
     permissions: &Permissions,
     query: &Query,
 ) -> Result<(), Denial> {
-    // Some reads are denied outright without permission, and their arms return early. The other
-    // reads are allowed, and omit the rows that the caller may not see. For those, `row_needs`
-    // lists the permissions needed to see all rows. They are recorded as used by the token, so that
-    // the command `acl suggest` can propose a policy under which the read still works.
+    // An arm that returns early requires a permission for the whole read. The other arms yield
+    // `row_needs`, the permissions needed to see all rows, which are only counted as used. A key
+    // listing does both: `check_key_listing` may deny it, and otherwise yields its row need.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {

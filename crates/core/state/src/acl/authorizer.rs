@@ -34,7 +34,8 @@ struct CompiledRule {
     rule: Rule,
     /// The name of the policy or identity that the rule comes from.
     source: Arc<str>,
-    /// The position in `prefixes` of the longest other prefix that this rule's name starts with.
+    /// The position in `prefixes` of the longest other prefix that this rule's name starts with. It
+    /// is set for exact rules too, but only followed for prefix rules.
     parent: Option<usize>,
 }
 
@@ -112,6 +113,7 @@ impl Authorizer {
 
     /// True if this access is allowed for at least one name of the resource.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
+        // The empty prefix covers every name of the resource.
         let every_name = resource.need(access, "").and_below();
         self.rule_allows(self.matching_rule(every_name), every_name)
             || self
@@ -131,6 +133,13 @@ impl Authorizer {
     /// Returns a minimal policy for a token that has used the permissions in `used`, each given as
     /// the rule that would grant it. Any part of `used` that this authorizer denies stays denied in
     /// the result. The result assumes that the default policy is deny.
+    ///
+    /// For example, the token has read the prefix `app/` and the key `app/db`, and a current rule
+    /// denies `app/secret`. The scopes are visited in sorted order:
+    ///
+    /// 1. `app/` needs read but inherits deny, so it gets a rule.
+    /// 2. `app/db` needs read and inherits that from `app/`, so it gets none.
+    /// 3. `app/secret` must stay denied but inherits read, so it gets a deny rule.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         let scopes = self.scopes_of(used);
 
@@ -178,6 +187,7 @@ impl Authorizer {
             self.rule_allows(self.matching_rule(need), need)
         };
         let allowed = uses.iter().map(|rule| rule.access).filter(is_allowed);
+        // `Deny` sorts highest, but a use is a read, a list or a write, so `max` does not meet it.
         allowed.max().unwrap_or(Access::Deny)
     }
 
@@ -284,7 +294,8 @@ impl Authorizer {
 }
 
 /// Maps a rule's resource, its name and whether that is a prefix, to the access that the rule gives
-/// and the name of the policy that it comes from.
+/// and the name of the policy that it comes from. Exact and prefix rules end up in separate lists,
+/// so their order relative to each other does not matter.
 type MergedRules<'a> = SortedMap<(Resource, &'a String, bool), (Access, &'a Arc<str>)>;
 
 /// Merges the rules of all policies. If several rules have the same resource and name, `Deny` wins,

@@ -215,21 +215,30 @@ impl Resolver {
             Caller::Token(secret) => tables.token(secret),
             Caller::Anonymous | Caller::Server => tables.get(AclKind::Token, ANONYMOUS_ID),
         };
-        match token {
-            Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
-            None if caller.is_anonymous() => Ok(no_rules),
-            // A leader has set up the ACL tables, so a token that is not in them is unknown.
-            None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
-            // This server has access control enabled, but no leader has stored the built-in tokens
-            // yet. Either the leader is about to do so, or the leader's own configuration disables
-            // access control. Accept the management token from this server's configuration in the
-            // meantime.
-            None if caller == initial_management => Ok(TokenRules {
+        if let Some(token) = token {
+            return Ok(tables.rules_of(token, datacenter, allows_by_default));
+        }
+        if caller.is_anonymous() {
+            return Ok(no_rules);
+        }
+        // A leader has set up the ACL tables, so a token that is not in them is unknown.
+        if tables.is_initialized() {
+            return Err(self.unknown_token_denial(tables));
+        }
+
+        // This server has access control enabled, but no leader has stored the built-in tokens
+        // yet. Either the leader is about to do so, or the leader's own configuration disables
+        // access control. Accept the management token from this server's configuration in the
+        // meantime.
+        if caller == initial_management {
+            return Ok(TokenRules {
                 policies: vec![templates::management()],
                 ..no_rules
-            }),
-            None if *denies_by_default => Err(self.unknown_token_denial(tables)),
-            None => Ok(no_rules),
+            });
         }
+        if *denies_by_default {
+            return Err(self.unknown_token_denial(tables));
+        }
+        Ok(no_rules)
     }
 }

@@ -139,16 +139,15 @@ fn check_row_id(
 
     // Ids are public, so an id must not equal the secret of any token.
     let is_secret = tables.token(&row.id.as_str().into()).is_some();
-    let is_taken = old.is_some() || is_secret;
-    if is_new && is_taken {
+    if is_new && (old.is_some() || is_secret) {
         return Err(AclWriteError::IdInUse { field });
     }
     if is_secret {
         return Err(AclWriteError::SecretAsId { kind, field });
     }
 
-    let exists = old.is_some_and(|old| !old.has_expired(now_ms));
-    if !is_new && !exists {
+    let has_row_to_update = old.is_some_and(|old| !old.has_expired(now_ms));
+    if !is_new && !has_row_to_update {
         let id = row.id.clone();
         return Err(AclWriteError::NotFound { kind, id });
     }

@@ -368,7 +368,8 @@ fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
 }
 
 /// Records that the log entry being applied has changed an ACL row of this kind, by raising the
-/// kind's modify index. Emits at most one event per log entry and kind.
+/// kind's modify index. Only the entry's first change of each kind emits an event, so that change's
+/// `changes_permissions` is the one reported.
 fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_permissions: bool) {
     let previous_index = writer.tables.acl.indexes.changed.insert(kind, writer.index);
     if previous_index != Some(writer.index) {

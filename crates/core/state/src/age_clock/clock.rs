@@ -115,10 +115,9 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // A mark records the clock's reading at a log entry, and dates the entries since the
-            // mark before it. Compare the last mark with the current time, so that the last entry
-            // before an idle period gets its own mark. A later mark would make that entry seem
-            // younger, and the data that it wrote would expire late.
+            // Measure up to the advanced time, although the new mark gets the time before the
+            // advance. That gives the last entry before an idle period its own mark. A later mark
+            // would make that entry seem younger, and the data that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });

@@ -84,6 +84,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
         BackupCommand::Part { id, .. } | BackupCommand::Finish { id, .. }
             if backup.history.finished == Some(*id) => {}
         BackupCommand::Part { id, offset, bytes } => {
+            // The staged restore is put back only on success, so a part that fails cancels it.
             let mut staged = match backup.take(*id) {
                 Some(staged) => staged,
                 None if *offset == 0 => StagedRestore::new(*id),

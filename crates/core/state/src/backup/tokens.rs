@@ -81,9 +81,9 @@ pub fn keep_needed(
     usage: &TokenUse,
 ) -> TokenChanges {
     let mut changes = TokenChanges::default();
-    let keeps_manager = has_common_manager(present, restored);
+    let shares_manager = has_common_manager(present, restored);
     for row in tokens(present) {
-        let is_needed = match token_need(present, row, restored, usage, keeps_manager) {
+        let is_needed = match token_need(present, row, restored, usage, shares_manager) {
             TokenNeed::Always => true,
             TokenNeed::IfInUse(fingerprint) => usage.of_agents.contains(&fingerprint),
             TokenNeed::Covered | TokenNeed::Never => false,
@@ -116,10 +116,10 @@ pub fn keep_needed(
 /// takes permissions from them. In a secondary datacenter, replication later brings back those in
 /// `usage.copied`.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
-    let keeps_manager = has_common_manager(present, restored);
+    let shares_manager = has_common_manager(present, restored);
     tokens(present)
         .filter_map(
-            |row| match token_need(present, row, restored, usage, keeps_manager) {
+            |row| match token_need(present, row, restored, usage, shares_manager) {
                 TokenNeed::IfInUse(fingerprint) => Some(fingerprint),
                 TokenNeed::Always | TokenNeed::Covered | TokenNeed::Never => None,
             },
@@ -150,28 +150,28 @@ enum TokenNeed {
 /// 3. The restore removes the auth method that issued the token: it is not kept.
 /// 4. Otherwise it is kept if an agent reports using it.
 ///
-/// `keeps_manager` is true if a token that never expires has `acl:write` both before and after the
+/// `shares_manager` is true if a token that never expires has `acl:write` both before and after the
 /// restore. If none does, each such current token is kept, so that someone can still manage ACLs.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
     restored: &AclTables,
     usage: &TokenUse,
-    keeps_manager: bool,
+    shares_manager: bool,
 ) -> TokenNeed {
     let Some(token) = row.token() else {
         return TokenNeed::Never;
     };
     let secret_hash = fingerprint(token.secret.expose());
-    let usable = usable_version(present, row, restored);
-    if usable.is_some_and(|saved| covers_permissions(present, row, restored, saved)) {
+    let rollback = rollback_version(present, row, restored);
+    if rollback.is_some_and(|saved| covers_permissions(present, row, restored, saved)) {
         return TokenNeed::Covered;
     }
 
     let is_indispensable = secret_hash == usage.of_caller
         || serves_agents(present, row)
         || serves_replication(present, row)
-        || (!keeps_manager && is_permanent_manager(present, row));
+        || (!shares_manager && is_permanent_manager(present, row));
     if is_indispensable {
         return TokenNeed::Always;
     }
@@ -187,7 +187,7 @@ fn token_need(
 ///
 /// Returns `None` if the backup lacks the token, or if going back could lock out an operator or an
 /// agent.
-fn usable_version<'a>(
+fn rollback_version<'a>(
     present: &AclTables,
     row: &AclRow,
     restored: &'a AclTables,
@@ -337,13 +337,14 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// If the backup has a `usable_version` of the token, the token gets the permissions of that
-/// version back, in addition to its current ones.
+/// If the backup has a `rollback_version` of the token, the token gets the permissions of that
+/// version back, in addition to its current ones. Otherwise it is not rolled back at all, and has
+/// only its current permissions.
 fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backup_index: Index) {
-    let usable = usable_version(present, row, restored).cloned();
+    let rollback = rollback_version(present, row, restored).cloned();
     let mut grants = carry_over_grants(present, row, restored, backup_index);
-    if let Some(usable) = &usable {
-        grants.extend(usable.grants().iter().cloned());
+    if let Some(rollback) = &rollback {
+        grants.extend(rollback.grants().iter().cloned());
     }
     let unique_grants: SortedSet<Grant> = grants.into_iter().collect();
 
@@ -352,8 +353,9 @@ fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backu
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // Two tokens must not share a secret, so the kept token must replace the backup's version,
-    // whether that is usable or not. Tokens are stored by accessor id, so it takes that one's id.
+    // Two tokens must not share a secret, so the kept token must replace the backup's version, even
+    // one that is no `rollback_version`. Tokens are stored by accessor id, so it takes that one's
+    // id.
     if let Some(saved) = same_token(restored, row) {
         kept.id = saved.id.clone();
         kept.create_index = saved.create_index;
@@ -361,8 +363,8 @@ fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backu
     // The backup's permissions may include one that was revoked on purpose. The operator is rolling
     // back only this datacenter, so keep the backup's modify index. Replication then sees no new
     // write, and does not spread the permission to other datacenters.
-    if let Some(usable) = &usable {
-        kept.modify_index = usable.modify_index;
+    if let Some(rollback) = &rollback {
+        kept.modify_index = rollback.modify_index;
     }
     restored.put(Arc::new(kept));
 }

@@ -1,8 +1,12 @@
-//! Decides whether the calls from one service to another (a pair) are failing right now. One or two
-//! failed calls never count as an outage.
+//! Decides whether the calls from one service to another are failing right now. Such a period is an
+//! *outage*. One or two failed calls never start one.
 //!
-//! A proxy with failing calls reports every two seconds, so a pair has recovered once its errors
-//! pause for longer than that.
+//! Three sets of counts are used: one proxy's *report*, the *recent* sum of all proxies' reports,
+//! and the *streak* of calls that have failed in a row. Enough recent errors, or a long streak,
+//! start or renew an outage.
+//!
+//! A proxy with failing calls reports every two seconds, so an outage ends once the errors pause
+//! for longer than that. It lasts longer if calls are rare.
 
 use std::time::Duration;
 
@@ -19,7 +23,9 @@ const ERRORS_PERCENT_MIN: u64 = 5;
 /// calls also count as failing if `BAD_CALLS_MIN` calls failed in a row over a longer time, and at
 /// least this percentage of the calls in the last few seconds failed.
 const STREAK_ERRORS_PERCENT_MIN: u64 = 50;
-/// After this long without a failed call, the count of consecutive errors starts again from zero.
+/// The longest pause between two failed calls that still belong together. After it, the streak of
+/// errors starts again from zero, and the record of errors can be discarded. So it also limits how
+/// long an outage waits for the next rare call.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest errors in the calls from one service to another.
@@ -69,14 +75,8 @@ impl Failures {
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
-            // The proxy that sent this report saw no errors. If it saw successful calls, shorten
-            // any outage that is recorded between the calling and the called service. Do not end it
-            // at once, because calls through other proxies may still fail. A proxy with failing
-            // calls sends a report at least once per `repeats_within`. So the outage can end once
-            // that time has passed since the last error.
-            if shows_success && let Some(outage) = &mut self.outage {
-                let next_report_due_at = self.last_error_at + observation.repeats_within;
-                outage.until = outage.until.min(next_report_due_at);
+            if shows_success {
+                self.shorten_outage(observation.repeats_within);
             }
             return;
         }
@@ -86,31 +86,11 @@ impl Failures {
             return;
         }
 
-        // Decide until when the calls between the two services count as failing. Normally that is
-        // until the proxy's next report is due. But if calls are so rare that errors arrive further
-        // apart than reports, the called service would seem to recover between two failed calls. In
-        // that case, wait for twice the time between the last two errors.
-        let streak_errors = self.streak.errors();
-        // If a service makes calls only rarely, its errors are far apart, and the called service
-        // would seem to recover between them. So detect rare calls, in order to keep the outage
-        // open for longer. Calls count as rare if this report has only a few errors, although no
-        // call has succeeded since the errors of earlier reports.
-        let continues_streak = streak_errors > errors;
-        let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
-        let keep_open_for = if calls_are_rare {
-            (2 * since_last_error).min(PAUSE_MAX)
-        } else {
-            Duration::ZERO
-        };
-        let mut until = at.now + keep_open_for.max(observation.repeats_within);
-        // `until` is the time up to which the calls between the two services count as failing. For
-        // rare calls, it was computed from the gap between the last two reports of errors.
-        //
-        // The proxies of both services may report the same failed call. That makes the gap tiny,
-        // and `until` too early. The count `streak_errors` includes each failed call only once, so
-        // it does not rise for such a second report. In that case, do not bring the end of the
-        // outage forward.
-        let is_repeated_report = streak_errors == streak_errors_before;
+        let mut until = at.now + self.time_to_next_error(observation, since_last_error);
+        // The proxies of both services may report the same failed call, which the streak counts
+        // only once. The second report makes `since_last_error` tiny, so it must not bring the end
+        // of the outage forward.
+        let is_repeated_report = self.streak.errors() == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
         }
@@ -126,13 +106,43 @@ impl Failures {
         });
     }
 
-    /// Adds a proxy's call counts to the current run of consecutive errors. Returns true if the
-    /// counts show a successful call, which ends the run.
+    /// Brings the end of an outage forward after a proxy has reported only successful calls. The
+    /// outage does not end at once, because calls through other proxies may still fail, and those
+    /// proxies may take `repeats_within` to report again.
+    fn shorten_outage(&mut self, repeats_within: Duration) {
+        if let Some(outage) = &mut self.outage {
+            let next_report_due_at = self.last_error_at + repeats_within;
+            outage.until = outage.until.min(next_report_due_at);
+        }
+    }
+
+    /// Returns how long an outage stays open for a further error. Normally that is until the
+    /// proxy's next report is due. If calls are rare, the called service would seem to recover
+    /// between two failed calls, so the outage waits for twice the time between the last two.
+    fn time_to_next_error(
+        &self,
+        observation: &Observation,
+        since_last_error: Duration,
+    ) -> Duration {
+        let errors = observation.counts.errors();
+        let continues_streak = self.streak.errors() > errors;
+        let calls_are_rare = errors < BAD_CALLS_MIN && continues_streak;
+        if !calls_are_rare {
+            return observation.repeats_within;
+        }
+        let expected_pause = (2 * since_last_error).min(PAUSE_MAX);
+        expected_pause.max(observation.repeats_within)
+    }
+
+    /// Adds a proxy's call counts to the streak of consecutive errors. Returns true if this report
+    /// by itself shows a successful call, which ends the streak.
     fn extend_streak(&mut self, reported: Counts) -> bool {
         let has_success = |counts: Counts| counts.requests() > counts.errors();
         // A call that timed out for the caller may still look successful to the called service's
         // proxy. So while the caller reports unanswered calls, do not let that proxy's successes
         // reset the count of consecutive errors.
+        //
+        // Only the caller's proxy counts `sent` calls.
         let is_from_called_service = reported.sent == 0;
         let is_inconclusive =
             is_from_called_service && reported.errors() == 0 && self.streak.unanswered > 0;
@@ -141,10 +151,9 @@ impl Failures {
             return true;
         }
         self.streak.add(reported);
-        // `self.streak` must count only calls that failed in a row. It adds up the reports from the
-        // proxies of both services, and the total can reveal a successful call that the latest
-        // report alone did not show. The run of errors was then interrupted, so start a new run
-        // with only the latest report.
+        // The sum of both proxies' reports can reveal a successful call that the latest report
+        // alone did not show. The streak of errors was then interrupted, so start a new one with
+        // only the latest report.
         if reported.errors() > 0 && has_success(self.streak) {
             self.streak = reported;
         }
@@ -153,10 +162,9 @@ impl Failures {
 
     /// True if enough of the `recent` calls have failed to start or extend an outage.
     fn is_outage(&self, recent: Counts) -> bool {
-        // Count the calls, in order to compute the share that failed. Say that service A calls
-        // service B. The proxies of A and B send separate reports, and `requests()` normally relies
-        // on B's. If B's report is late, that count is too low, and the share of failures would
-        // seem too high. So use the count from A's proxy, `sent`, if it is higher.
+        // `requests()` normally relies on the report of the called service's proxy. If that report
+        // is late, the share of failures would seem too high. So use the caller's count, `sent`, if
+        // it is higher.
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);

@@ -106,8 +106,8 @@ impl Traffic {
 
     /// Adds the calls that the reporting proxy has received from other services.
     fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
-        // Once `pairs_max` pairs of services are stored, further callers of `report.service` are
-        // counted together under the name `*`.
+        // `pairs_max` limits the total number of stored pairs of services. Once it is reached,
+        // further callers of `report.service` are counted together under the name `*`.
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;

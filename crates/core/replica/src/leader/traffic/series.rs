@@ -131,8 +131,15 @@ impl Tally {
 }
 
 /// The calls from one service (the source) to another (the destination), as the proxies at both
-/// ends have counted them. The first four counters come from the destination, and the last four
-/// from the source.
+/// ends have counted them.
+///
+/// | Fate of a call | The destination counts | The source counts, besides `sent` |
+/// |---|---|---|
+/// | Success | `received` | |
+/// | Error response | `received`, `error_responses` | `returned_errors` |
+/// | No complete response | `received` | `unanswered` |
+/// | Late error response | `received`, `error_responses`, `late_errors` | `unanswered` |
+/// | No arrival | | `unreached` |
 ///
 /// The destination's counts are enough while calls succeed. So the source's proxy reports only
 /// while calls are failing or have recently failed, and its counters are otherwise zero.
@@ -204,16 +211,18 @@ impl Counts {
     }
 
     /// The number of calls that reached the destination and then failed, combined from both
-    /// proxies. They may have counted the same failure, so the sum is capped at the calls that
-    /// arrived.
+    /// proxies.
+    ///
+    /// Subtracting `late_errors` removes the failures that both proxies have counted. Older proxies
+    /// do not report `late_errors`, so the sum is also capped at the calls that arrived.
     fn failed_after_arrival(self) -> u64 {
         // The destination's report of `received` may be late. The other two counters are lower
         // bounds for the number of calls that arrived.
-        let arrived = self.received.max(self.unanswered).max(self.error_responses);
+        let errors_cap = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         self.error_responses
             .saturating_add(only_unanswered)
-            .min(arrived)
+            .min(errors_cap)
     }
 
     /// The number of calls that reached the destination and then failed, as counted by the

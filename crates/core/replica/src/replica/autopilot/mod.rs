@@ -24,7 +24,7 @@ use super::state::ReplicaState;
 use crate::consensus::members::{MemberChange, Members};
 use crate::consensus::message::RaftMessage;
 use crate::disk_health::DiskHealth;
-use crate::known_servers::GONE_AFTER as UNRESPONSIVE_AFTER;
+use crate::known_servers::GONE_AFTER;
 use crate::leader::Leader;
 
 /// How often the leader checks whether a member has become unhealthy. A single late message makes a
@@ -62,8 +62,7 @@ pub(super) fn is_running(replica: &ReplicaState, id: u64, now: Duration) -> bool
 /// counts only responses to its own messages, because a member behind a firewall may still be able
 /// to send although it receives no entries.
 pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> bool {
-    id == replica.config.id
-        || contact_at(replica, id).is_some_and(|at| now < at + UNRESPONSIVE_AFTER)
+    id == replica.config.id || contact_at(replica, id).is_some_and(|at| now < at + GONE_AFTER)
 }
 
 /// The time at which a member last responded to this leader. On a server that does not lead, it is
@@ -121,7 +120,8 @@ fn is_healthy(
         && has_good_disk(replica, id)
 }
 
-/// True unless a server reports a problem with its disk.
+/// True unless a server reports any problem with its disk: almost full, full, unwritable or
+/// stalled.
 pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     if id == replica.config.id {
         return replica.log.disk.health() == DiskHealth::Good;
@@ -130,7 +130,8 @@ pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     row.is_none_or(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Good)
 }
 
-/// True unless the server `id` gossips that its disk is full, almost full or unwritable.
+/// True unless the server `id` gossips that its disk is full, almost full or unwritable. Unlike
+/// `has_good_disk`, this accepts a stalled disk.
 ///
 /// The leader uses this to choose another server to hand the leadership to. It is not meant for
 /// this server's own id, because it looks only at gossip and not at the local disk.
@@ -187,11 +188,7 @@ pub(super) fn promotions(
 /// remain that are not dead.
 pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let settings = settings(replica);
-    let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
-    let voters_min = match usize::try_from(settings.min_quorum).ok()? {
-        MIN_QUORUM_UNSET => bootstrap_expect.max(VOTERS_MIN),
-        min_quorum => min_quorum,
-    };
+    let voters_min = voters_min(replica, &settings)?;
     // Followers do not hear from each other, so a new leader cannot tell how long a member has been
     // silent. It first watches the members for `REMOVE_AFTER`.
     if !settings.cleanup_dead_servers || replica.requests.forwarding.leader_age(now) < REMOVE_AFTER
@@ -213,6 +210,16 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
         .iter()
         .copied()
         .find(|id| is_dead(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
+}
+
+/// Returns how many voters must stay alive if a dead one is removed. Returns `None` in tests with a
+/// fixed list of members, in which this server has no `Hello` message.
+fn voters_min(replica: &ReplicaState, settings: &AutopilotSettings) -> Option<usize> {
+    let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
+    match usize::try_from(settings.min_quorum).ok()? {
+        MIN_QUORUM_UNSET => Some(bootstrap_expect.max(VOTERS_MIN)),
+        min_quorum => Some(min_quorum),
+    }
 }
 
 /// True if another member has not responded for `REMOVE_AFTER`.

@@ -65,6 +65,7 @@ fn tag_prefix(options: &Options<'_>) -> String {
 /// truncated name too.
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     Part::Middleware(match name_and_provider(name) {
+        // `name_and_provider` reports `@consulcatalog` as no provider.
         (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),
         (name, Some(_)) => Reference::Operator(shortened(name)),
     })

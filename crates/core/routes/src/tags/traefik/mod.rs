@@ -1,7 +1,7 @@
 //! Reads Traefik's tags, such as `traefik.http.routers.web.rule=Host(...)`, in the syntax of
-//! Traefik 2 and 3. A bad tag closes only its own route, which then answers 503. A warning with
-//! `Effect::Served` leaves its route working. The routing table decides later whether the whole
-//! instance is left out.
+//! Traefik 2 and 3. A bad tag affects only its own route. That route is *closed* (it answers 503),
+//! is left out (`Effect::Dropped`), or works with a warning (`Effect::Served`). The routing table
+//! decides later whether the whole instance is left out.
 //!
 //! Reading an option removes it from its `Options`, so whatever remains at the end is unknown. A
 //! *stray* is an unknown tag that may have been meant to protect a router, so each router that it
@@ -81,17 +81,12 @@ fn read_enabled(
     typos::check_prefixes(reader, tags);
     typos::check_routers(reader, &http.routers);
     let udp = options.take_below("udp");
-    if !udp.is_empty() {
-        let section_key = udp.name("");
-        reader.warn(
-            NO_SUBJECT,
-            Problem::Unsupported(section_key),
-            Effect::Dropped,
-        );
-    }
+    warn_if_udp(reader, &udp);
 
+    // Decide this now, because `handle_unknown_tags` may add strays to an empty `http`.
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let serves_http = !http.is_empty() || !has_tcp_or_udp;
+
     // Tags for Traefik 1 define frontends instead of routers, and are not supported. They may
     // restrict access, so the instance gets no implicit router. The hosts or paths in its frontend
     // rule answer 503 instead.
@@ -120,6 +115,14 @@ fn read_enabled(
     }
 }
 
+/// Warns that the tags below `traefik.udp` are not supported, if there are any.
+fn warn_if_udp(reader: &Reader<'_>, udp: &Options<'_>) {
+    if !udp.is_empty() {
+        let problem = Problem::Unsupported(udp.name(""));
+        reader.warn(NO_SUBJECT, problem, Effect::Dropped);
+    }
+}
+
 /// Reports the tags that are left in `options` after all known tags have been read. Most only cause
 /// a warning.
 fn handle_unknown_tags(
@@ -128,7 +131,7 @@ fn handle_unknown_tags(
     http: &mut Section<'_>,
     tcp: &mut Section<'_>,
 ) {
-    // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant to
+    // A `middlewares` tag of a misspelled protocol, such as `traefik.https`, may have been meant to
     // add authentication. Record it in `strays`, so that the routers that it may refer to answer
     // 503.
     let strays = options.take_unknown("middlewares");
@@ -140,9 +143,9 @@ fn handle_unknown_tags(
     http.strays.extend(strays);
     // The router name of an unknown tag is the word before its last, such as `web` in `web.rule`.
     for (router_name, problem) in options.take_unknown("rule") {
-        // A `rule` tag in a misspelled section creates no route, so warn that the route is missing.
-        // The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax and is
-        // usually a leftover rather than a typo.
+        // A `rule` tag of a misspelled protocol creates no route, so warn that the route is
+        // missing. The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax
+        // and is usually a leftover rather than a typo.
         let is_leftover = router_name.eq_ignore_ascii_case("frontend");
         let effect = if is_leftover {
             Effect::Served
@@ -205,10 +208,10 @@ impl<'a> Section<'a> {
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
         let mut strays = Vec::new();
-        // Any key that is left has the form `SECTION.NAME.OPTION`, with an unknown and probably
-        // misspelled section.
-        for (_, misspelled_section) in options.into_named() {
-            for (name, stray) in misspelled_section.into_named() {
+        // Any key that is left has the form `KIND.NAME.OPTION`, where `KIND` is probably a
+        // misspelling of `routers`, `middlewares` or `services`.
+        for (_, misspelled_kind) in options.into_named() {
+            for (name, stray) in misspelled_kind.into_named() {
                 if let Some(problem) = stray.problems().next() {
                     strays.push((name, problem));
                 }
@@ -279,7 +282,7 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
-        // A tag in a misspelled section is normally reported as an error of the routers that it may
+        // A stray (misspelled) tag is normally reported as an error of the routers that it may
         // refer to. Without a router it would go unnoticed, so warn about it here.
         if router_names.is_empty() {
             for (name, problem) in strays {

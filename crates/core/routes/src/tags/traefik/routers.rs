@@ -1,11 +1,12 @@
-//! Reads Traefik's routers for HTTP and TCP. `read` reads one router, first what it matches
-//! (`read_matching`) and then where it leads (`complete`). `routes` then turns all routers of an
-//! instance into routes.
+//! Reads Traefik's routers for HTTP and TCP. `read` reads one router: first what it matches
+//! (`read_matching`), then where it leads (`complete`). `routes` turns an instance's routers into
+//! routes. Reading an option removes it, so that `complete` can refuse whatever is left.
 //!
-//! A router with an invalid option usually still becomes a route, but a *closed* one, which answers
-//! 503. That keeps its requests from falling through to a less protected route. `read_matching`
-//! closes a route by adding a `Part::Closed`, and a failure of `complete` by setting its target to
-//! `Action::Closed`. Both have the same effect, and the first problem is the one reported.
+//! What becomes of a faulty router depends on what is known about its requests:
+//! - They are unknown, as with an invalid rule: `read_matching` fails, and the router is dropped.
+//! - They are known: the route is *closed* (by `Part::Closed` or `Action::Closed`) and answers 503,
+//!   so that they do not fall through to a less protected route.
+//! - They seem to be all requests (`Router::unbounded_rule`): `guard_routes` narrows the route.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -163,22 +164,10 @@ fn read_matching(
         untested: None,
     };
     let condition = translator.translate(&rule)?;
-    let mut unbounded_rule = None;
-    // A matcher that Tribune cannot evaluate is assumed to match, so `condition` may match too many
-    // requests. Such a route must not forward any of them.
-    if let Some(problem) = translator.untested {
-        let matches_everything = condition == Condition::ALWAYS;
-        // A closed route that matches everything would block the requests of every service, so drop
-        // the router, unless it has middlewares that may restrict access.
-        if matches_everything && !options.has("middlewares") {
-            return Err(problem);
-        }
-        if matches_everything {
-            // `routes` later narrows the route to the requests of this instance.
-            unbounded_rule = Some(problem.clone());
-        }
-        parts.push(Part::Closed(problem));
-    }
+    let unbounded_rule = match translator.untested {
+        Some(problem) => close_for_unknown_matcher(problem, &condition, options, &mut parts)?,
+        None => None,
+    };
     for problem in translator.warnings {
         reader.warn(name, problem, Effect::Served);
     }
@@ -225,6 +214,27 @@ fn read_matching(
     })
 }
 
+/// Closes a route whose rule has a matcher that Tribune cannot evaluate. Such a matcher is assumed
+/// to match, so `condition` may match too many requests, and the route must not forward any.
+///
+/// Returns the value for `Router::unbounded_rule`. Fails if the router must be dropped.
+fn close_for_unknown_matcher(
+    problem: Problem,
+    condition: &Condition,
+    options: &Options<'_>,
+    parts: &mut Vec<Part>,
+) -> Result<Option<Problem>, Problem> {
+    let matches_everything = *condition == Condition::ALWAYS;
+    // A closed route that matches everything would block the requests of every service, so drop
+    // the router, unless it has middlewares that may restrict access.
+    if matches_everything && !options.has("middlewares") {
+        return Err(problem);
+    }
+    let unbounded_rule = matches_everything.then(|| problem.clone());
+    parts.push(Part::Closed(problem));
+    Ok(unbounded_rule)
+}
+
 /// Reads the text of a router's rule. A TCP router must have one, while an HTTP router has a
 /// default.
 fn read_rule(
@@ -253,8 +263,9 @@ fn value_or_close<T>(option: Result<Option<T>, Problem>, parts: &mut Vec<Part>) 
     }
 }
 
-/// Returns the priority of a router that sets none, which is the length of its rule. A TCP router
-/// that matches every connection gets -1, so that more specific routers are tried first.
+/// Returns the priority of a router that sets none, which is the length of its rule. As in Traefik,
+/// the higher number wins. A TCP router that matches every connection gets -1, so that more
+/// specific routers are tried first.
 fn default_priority(rule: &str, is_tcp_catch_all: bool) -> i64 {
     if is_tcp_catch_all {
         -1
@@ -319,6 +330,7 @@ fn complete(
     instance_services: &[String],
 ) -> Result<(), Problem> {
     // The name of the certificate resolver is ignored, because the balancer has only one ACME CA.
+    // It is read only so that it does not count as an unknown option.
     options.text("tls.certresolver")?;
     let tls_options = options.text("tls.options")?;
     if let Some((name, _provider)) = tls_options.map(name_and_provider)
