@@ -1,7 +1,13 @@
-//! When two Tribune clusters share a gossip pool, only one may serve Consul's agents: the one with
-//! the higher priority, which the code calls its claim. This module keeps a server's claim in its
-//! gossip tag and on disk, together with the cluster that it has yielded to.
-//! `tribune_replica::cluster_identity` decides which claim wins.
+//! Keeps a server's `ClaimTag` in its gossip tags and on disk.
+//!
+//! If several Tribune clusters share a gossip pool, only one may serve Consul's agents, because
+//! each has its own data. The cluster with the strongest *claim* wins, normally the one that began
+//! to serve first, and the others *yield*. `tribune_replica::cluster_identity` picks the winner.
+//!
+//! A server that yields saves the winner's id. After a restart, `recall` puts that id into the
+//! server's own gossip tag as the *awaited* cluster. The server reads its tag back from gossip, and
+//! keeps yielding while that cluster is missing from the pool, since it may be down only briefly.
+//! The wait ends when gossip has news of that cluster, or an operator orders ours to serve.
 
 use std::path::Path;
 
@@ -16,26 +22,21 @@ use crate::remembered_agents::use_disk;
 
 const FILE: &str = "claim-to-consul-agents.json";
 
-/// Reads the priority of this server's cluster that was saved on disk before the restart. If
-/// several Tribune clusters share a gossip pool, the one with the highest priority serves Consul's
-/// agents. The server announces the priority in its initial gossip tags.
+/// Reads the cluster's claim to serve Consul's agents that this server saved before its restart.
+/// The server announces the result in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
-    // When several Tribune clusters share a gossip pool, the one with the highest priority serves
-    // Consul's agents. `FILE` stores our cluster's priority as a JSON list with a single string. It
-    // is a list only so that we can reuse the file functions of `known_agents`.
+    // The file holds a JSON list with a single string. It is a list only so that we can reuse the
+    // file functions of `known_agents`.
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
-/// If several Tribune clusters share a gossip pool, only the one with the highest priority may
-/// serve Consul's agents. That is normally the cluster that began to serve them first. This type
-/// tracks the priority of this server's cluster, and whether another cluster outranks it.
+/// Tracks the claim of this server's cluster to serve Consul's agents, and whether the cluster has
+/// yielded to another one.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
-    /// A copy of what this server last saved on disk. When several Tribune clusters share a gossip
-    /// pool, only the one with the highest priority serves Consul's agents. The saved data is the
-    /// priority of this server's own cluster and, if a different cluster has won, the id of that
-    /// cluster.
+    /// What this server last saved on disk: its cluster's claim to serve Consul's agents, and the
+    /// id of the cluster that it has yielded to, if there is one.
     stored: ClaimTag,
     /// The `serving` argument of the previous call to `update`, or `None` until the server has
     /// caught up with the Raft log. `update` compares it with the new argument, to detect that an
@@ -45,10 +46,8 @@ pub(crate) struct ClaimTracker<'a> {
 
 impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
-        // If several Tribune clusters share a gossip pool, the one with the highest priority serves
-        // Consul's agents. Each server saves its cluster's priority on disk, so that it survives a
-        // restart. Load that saved priority. It was already copied into this server's gossip tag
-        // `SERVES_CONSUL` at startup, so read the tag instead of the file.
+        // The claim on disk was already copied into this server's gossip tag `SERVES_CONSUL` at
+        // startup, so read the tag instead of the file.
         let stored = pool
             .members
             .borrow()
@@ -70,75 +69,58 @@ impl<'a> ClaimTracker<'a> {
         }
     }
 
-    /// Recomputes this cluster's priority for serving Consul's agents, announces it in a gossip
-    /// tag, and saves it on disk. If two Tribune clusters end up in one gossip pool, the priority
-    /// decides which of them serves those agents. Normally, the cluster that began to serve them
-    /// first wins.
+    /// Recomputes this cluster's claim to serve Consul's agents, announces it in a gossip tag, and
+    /// saves it on disk. `pool_view` is what gossip shows of the servers, including our own tags.
     ///
     /// `serving` says whether this server currently serves the agents. It is `None` until the
-    /// server has caught up with the Raft log, and the priority then stays unchanged.
+    /// server has caught up with the Raft log, and the claim then stays unchanged.
     pub async fn update(
         &mut self,
-        others: &OtherServers,
+        pool_view: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
-        // When several Tribune clusters share a gossip pool, the one with the highest priority (its
-        // "claim") serves Consul's agents. A cluster's priority rises once it has begun to serve
-        // them, so that a newer cluster cannot take them over. Update our priority accordingly.
-        //
-        // Start from `own_claim`, the highest priority that any server of our cluster has published
-        // by gossip. If we started from the value on our own disk, a server that has just joined
-        // would miss the priority that its cluster already has.
+        // Start from the strongest claim that a server of our cluster announces. A server that has
+        // just joined would not find its cluster's claim on its own disk.
         let claim = match serving {
-            Some(serving) => others.own_claim.next(serving, wall_ms()),
+            Some(serving) => pool_view.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
         };
-        // During a migration, Consul's client agents use Tribune's servers. Their gossip pool may
-        // contain several Tribune clusters, but only one may serve them, because each has its own
-        // data. If this server left that job to another cluster before it restarted, it keeps doing
-        // so even while that cluster is missing from the pool. The other cluster may only be down
-        // for a moment.
-        //
-        // If it is gone for good, an operator can make our cluster take over with `tribune operator
-        // mode -set=serving`. Detect that command here, by checking whether the mode has just
-        // changed to `Serving`.
-        let is_ordered_to_serve = match (self.last_serving, serving) {
-            (Some(before), Some(now)) => {
-                before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
-            }
-            _ => false,
+        // An operator's order to serve ends the wait for a cluster that is missing from the pool.
+        // The id on disk is cleared by a later call, once the new tag has been read back and the
+        // missing cluster no longer counts as the winner.
+        let awaited = if self.is_ordered_to_serve(serving) {
+            None
+        } else {
+            pool_view.awaited
         };
         self.last_serving = serving;
-        // If a gossip pool contains several Tribune clusters, only one may serve Consul's agents.
-        // Build the gossip tag from which the servers work out which one. `claim` is our cluster's
-        // rank in that choice.
-        //
-        // `awaited` names another cluster that served those agents before this server restarted,
-        // and of which gossip has no news yet. That cluster may only be down for a moment. This
-        // server reads its own tag back, and treats the named cluster as the winner. So clear
-        // `awaited` if an operator has told our cluster to take over.
-        let announced = ClaimTag {
-            claim,
-            awaited: if is_ordered_to_serve {
-                None
-            } else {
-                others.awaited
-            },
-        };
+        let announced = ClaimTag { claim, awaited };
         self.pool
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // Only one Tribune cluster in a gossip pool may serve Consul's agents. If another cluster
-        // has that role, `others.winner` is its id. Save the id on disk.
-        //
-        // After a restart, this server may not see the other cluster in the pool at first. Without
-        // the saved id, it would start to serve the agents too, and they would use two clusters
-        // with different data.
-        let to_store = ClaimTag {
+        // The current winner is the cluster to await after a restart. Without its id, this server
+        // would begin to serve Consul's agents too, if it did not see the winner in the pool at
+        // first.
+        let for_restart = ClaimTag {
             claim,
-            awaited: others.winner,
+            awaited: pool_view.winner,
         };
+        self.store(for_restart).await;
+        Ok(())
+    }
+
+    /// True if the mode has changed to `Serving` since the last `update`. An operator does that
+    /// with `tribune operator mode -set=serving`, to take over from a cluster that is gone.
+    fn is_ordered_to_serve(&self, serving: Option<ServingState>) -> bool {
+        let (Some(before), Some(now)) = (self.last_serving, serving) else {
+            return false;
+        };
+        before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
+    }
+
+    /// Saves the claim on disk if it has changed, and warns if this server has just yielded.
+    async fn store(&mut self, to_store: ClaimTag) {
         let has_just_yielded = to_store.awaited.is_some() && self.stored.awaited.is_none();
         if has_just_yielded {
             tracing::warn!(
@@ -151,6 +133,5 @@ impl<'a> ClaimTracker<'a> {
             let write = move |dir: &Path| known_agents::write(dir, FILE, &[to_store.to_string()]);
             use_disk(self.pool.data_dir.clone(), write).await;
         }
-        Ok(())
     }
 }

@@ -166,7 +166,8 @@ impl MeshControl {
                 rotation_spread,
             }),
             Ok(Err(error)) => Err(error),
-            // The answer is of another kind, or the call has timed out.
+            // A timeout or an answer of another kind has no error of its own, and is reported as if
+            // the servers had no leader.
             Ok(Ok(_)) | Err(_) => Err(ControlError::from(ClusterError::NoLeader)),
         };
         let status = match (fetched, cached) {

@@ -33,6 +33,8 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of leaf certificates in the cache. When the cache is full, it evicts up to
 /// half of them at once. The remaining half is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
+/// The spread for a certificate renewal that gets no random delay.
+const RENEW_AT_ONCE_MS: u64 = 0;
 
 /// The certificate that a service should use now, and the CA roots that it should trust.
 pub struct CurrentLeaf {
@@ -78,7 +80,8 @@ struct Slot {
     leaf: watch::Sender<Option<Arc<Leaf>>>,
     /// The renewal schedule. Only the holder of this lock may renew the certificate.
     renewal: tokio::sync::Mutex<Renewal>,
-    /// Holds a newly signed certificate that is not valid yet by this machine's clock.
+    /// Holds back a newly signed certificate that is not valid yet by this machine's clock. It is
+    /// looked at again only after the next signing, and is used then if it has become valid.
     early: Mutex<EarlyCertificate<Arc<Leaf>>>,
 }
 
@@ -115,7 +118,7 @@ pub fn current<'a>(
         }
         let (leaf, is_new) = match old {
             Some(old) if !renewal.is_due(wall_ms()) => (old, false),
-            old => match sign(control, caller, &cache_key, &slot).await {
+            old => match sign_and_adopt(control, caller, &cache_key, &slot).await {
                 Ok(leaf) => {
                     schedule_next_renewal(&mut renewal, service, &leaf);
                     (leaf, true)
@@ -127,16 +130,7 @@ pub fn current<'a>(
             },
         };
 
-        let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
-        let renewal_due = sleep_during(renewal.waiting_period_ms());
-        let mut renewed_by_others = slot.leaf.subscribe();
-        let change = boxed(async move {
-            tokio::select! {
-                () = new_roots => {}
-                () = renewal_due => {}
-                Ok(()) = renewed_by_others.changed() => {}
-            }
-        });
+        let change = next_change(control, &roots, &renewal, &slot);
         Ok(CurrentLeaf {
             trust: leaf.newest_trust(&roots),
             leaf,
@@ -146,34 +140,52 @@ pub fn current<'a>(
     })
 }
 
+/// Returns a task that completes when the CA roots change, the certificate's renewal is due, or
+/// another request has renewed it.
+fn next_change(control: &MeshControl, roots: &Rows<Trust>, renewal: &Renewal, slot: &Slot) -> Task {
+    let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
+    let renewal_due = sleep_during(renewal.waiting_period_ms());
+    let mut renewed_by_others = slot.leaf.subscribe();
+    boxed(async move {
+        tokio::select! {
+            () = new_roots => {}
+            () = renewal_due => {}
+            Ok(()) = renewed_by_others.changed() => {}
+        }
+    })
+}
+
 /// Brings the renewal forward if the active CA root has changed. If the root that signed the
 /// certificate is no longer trusted at all, the certificate is renewed at once.
 async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, trust: &Trust) {
     if !renewal.knows_root(active_root_id(trust)) {
-        let is_trusted = trust
+        let is_still_trusted = trust
             .roots
             .iter()
             .any(|root| root.id == active_root_id(&leaf.signed_under));
-        // Renew at a random time within `spread_ms`, so that the servers do not get all signing
-        // requests at once. Do not delay if peers already reject the certificate, or if the
-        // servers' setting cannot be fetched.
+        // Renew at a random time within the servers' `rotation_spread`, so that they do not get all
+        // signing requests at once. There is no delay if peers already reject the certificate, or
+        // if the length of the spread is unknown because no server answers.
         let spread_ms = match control.server_status().await {
-            Ok(status) if is_trusted => whole_ms(status.rotation_spread),
-            _ => 0,
+            Ok(status) if is_still_trusted => whole_ms(status.rotation_spread),
+            Ok(_) | Err(_) => RENEW_AT_ONCE_MS,
         };
         renewal.follow_root(active_root_id(trust), spread_ms, wall_ms(), random_u64());
     }
 }
 
+/// Starts a fresh renewal schedule for a certificate that has just come into use.
 fn schedule_next_renewal(renewal: &mut Renewal, service: &str, new_leaf: &Leaf) {
     let root_id = active_root_id(&new_leaf.signed_under);
     *renewal = Renewal::after_signing(root_id, new_leaf.end_s(), wall_ms(), random_u64());
     if !new_leaf.validity.contains(now_s()) {
-        ask_again_soon(renewal, service);
+        retry_for_early_leaf(renewal, service);
     }
 }
 
-fn ask_again_soon(renewal: &mut Renewal, service: &str) {
+/// Schedules another signing after a short pause, instead of at the usual renewal time, because the
+/// service's certificate is not valid yet by this machine's clock.
+fn retry_for_early_leaf(renewal: &mut Renewal, service: &str) {
     renewal.postpone(wall_ms(), random_u64());
     tracing::warn!(
         service,
@@ -182,8 +194,8 @@ fn ask_again_soon(renewal: &mut Renewal, service: &str) {
     );
 }
 
-/// Handles a failed renewal. The old certificate stays in use, unless the caller's token was
-/// denied.
+/// Handles a failed renewal. Returns the old certificate and schedules a retry. Fails instead if
+/// there is no old certificate, or if the caller's token was denied.
 fn keep_old_leaf(
     renewal: &mut Renewal,
     service: &str,
@@ -208,9 +220,12 @@ fn keep_old_leaf(
     Ok(old)
 }
 
-/// Creates a private key, and has a server sign a certificate for it. The certificate is then
-/// cached in `slot`, unless `Slot::adopt` rejects it because of its validity period.
-async fn sign(
+/// Creates a private key, has a server sign a certificate for it, and offers that to `Slot::adopt`.
+/// Returns the certificate that the service should use from now on.
+///
+/// An error leaves the slot's current certificate in place. That includes the case that the new one
+/// is held back, because it is not valid yet.
+async fn sign_and_adopt(
     control: &MeshControl,
     caller: &Caller,
     cache_key: &CacheKey,
@@ -224,6 +239,7 @@ async fn sign(
     };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
+    // An unreadable certificate is reported like an answer from a server of another version.
     let info = info.ok_or(ClusterError::UnknownRequest)?;
     // Give the new certificate a higher index than the old one, so that blocking queries for it
     // return. The Raft index alone may not have changed, because signing is not a write.
@@ -241,12 +257,16 @@ async fn sign(
         signed_at: index,
     });
     slot.adopt(leaf)
-        .map_err(|error| match control.cluster.current_server() {
-            Some(server) => {
-                ControlError::failed(format!("cannot use the server {server}: {error}"))
-            }
-            None => ControlError::failed(error),
-        })
+        .map_err(|error| wrong_date_error(control, &error))
+}
+
+/// Builds the error for a new certificate whose dates do not fit this machine's clock. It names the
+/// agent's current server, because the clock of either machine may be the wrong one.
+fn wrong_date_error(control: &MeshControl, error: &WrongDate) -> ControlError {
+    match control.cluster.current_server() {
+        Some(server) => ControlError::failed(format!("cannot use the server {server}: {error}")),
+        None => ControlError::failed(error),
+    }
 }
 
 /// Returns the validity of `leaf`, which starts no earlier than that of its intermediate signer.

@@ -1,13 +1,13 @@
 //! Runs the updater that keeps the configuration of one mesh proxy or xDS client up to date.
 //!
 //! `ProxyUpdater` is a state machine without I/O, and a `Driver` runs it in a task. Further tasks
-//! follow the proxy's registration and each piece of cluster data that the updater subscribes to.
-//! They send what they read to the driver's `inputs` channel. The driver sends the resulting
-//! updates through a second channel, whose receiving end is `Updates`.
+//! follow the proxy's registration and the cluster data that the updater subscribes to, and send
+//! what they read to the driver's `inputs`. The resulting updates go out through `Updates`.
 //!
-//! A proxy that sends no ACL token of its own uses an *assigned token*: the agent's default token,
-//! or that of its registration. The driver checks periodically whether the assigned token or the
-//! proxy's service has changed, because the proxy must then be authorized afresh.
+//! A proxy that sends no ACL token uses an *assigned token*: the agent's default token, or that of
+//! its registration. If that token or the proxy's service changes, `Driver::check_token` makes the
+//! proxy reconnect, or else *withdraws* the old token. The updater treats a withdrawn token like a
+//! *revoked* one, which has lost `service:write`.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -127,7 +127,8 @@ pub fn of_registered(
 ) -> Task<Result<Updates, ControlError>> {
     boxed(async move {
         control.require_enabled()?;
-        if id.starts_with(DESCRIBED_ID_START) {
+        let is_made_up_id = id.starts_with(DESCRIBED_ID_START);
+        if is_made_up_id {
             return Err(ControlError::UnknownProxy(id));
         }
         let Some(local) = control.local.clone() else {
@@ -183,15 +184,7 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(summary.clone()), request).await?;
-    // `admit` has built the updater from the summary. Rebuild it from `proxy`, because computing
-    // the configuration needs all settings.
-    let status = driver.updater.status().clone();
-    driver.updater = ProxyUpdater::new(
-        Subject::Proxy(proxy.into()),
-        driver.control.settings.facts.clone(),
-        status,
-    );
-    driver.summary = Some(summary);
+    driver.describe(proxy, summary);
     driver.spawn();
     Ok(updates)
 }
@@ -209,6 +202,8 @@ async fn admit(
         is_running,
         confirms_plans,
     } = request;
+    // A deregistered proxy names no service to check here. `ConnectionGuard::admit` checks it
+    // against its remembered registration.
     let may_run = |permissions: &Permissions| {
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
@@ -308,9 +303,9 @@ async fn follow_registration(
         let exposes_checks = last_sent
             .as_ref()
             .is_some_and(|registration| registration.proxy.expose.checks);
-        // `outdated` waits until the proxy's own registration is replaced or removed. That is not
-        // enough with `expose.checks`, where the configuration includes the health checks of the
-        // service behind the proxy. In that case wait for a change of any local service or check.
+        // Normally only the proxy's own registration matters, so wait until that is replaced or
+        // removed. Wait for a change of any local service or check if there is no registration yet,
+        // or if `expose.checks` puts another service's health checks into the configuration.
         if !exposes_checks && let Some(row) = row {
             local.outdated(&row).await;
         } else if changes.changed().await.is_err() {
@@ -321,7 +316,8 @@ async fn follow_registration(
 
 /// The outcome of the periodic check of a proxy that has sent no ACL token of its own.
 enum TokenCheck {
-    /// Neither the assigned ACL token nor the proxy's service has changed.
+    /// The assigned ACL token and the proxy's service are those with which the proxy connected. If
+    /// an earlier check has found another token and withdrawn this one, it is valid again.
     Unchanged,
     /// The ACL token or the proxy's service has changed, and the token has `service:write` for the
     /// service. The agent closes the connection, so that the proxy is authorized afresh.
@@ -399,6 +395,18 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
+    /// Gives the updater all settings of a proxy that is configured by its command line. Such a
+    /// proxy was admitted with only a `summary`, which is not enough to compute its configuration.
+    fn describe(&mut self, proxy: Registration, summary: Registration) {
+        let status = self.updater.status().clone();
+        self.updater = ProxyUpdater::new(
+            Subject::Proxy(proxy.into()),
+            self.control.settings.facts.clone(),
+            status,
+        );
+        self.summary = Some(summary);
+    }
+
     /// Spawns the task that computes and sends the updates for this proxy or xDS client. The task
     /// runs until the updates end, their receiver is dropped, or the agent stops.
     fn spawn(self) {
@@ -420,6 +428,17 @@ impl Driver {
         let current_token = read_token();
         let needs_check = self.has_changed_service || current_token != self.caller;
         needs_check.then_some(current_token)
+    }
+
+    /// Withdraws the proxy's assigned ACL token until the next `check_token`, if `input` registers
+    /// the proxy for another service. Otherwise a token that is valid only for the old service
+    /// could briefly get the configuration of the new one.
+    fn withdraw_token_if_service_changes(&mut self, input: &Input) -> Vec<Effect> {
+        if self.assigned_token.is_none() || !self.changes_service(input) {
+            return Vec::new();
+        }
+        self.has_changed_service = true;
+        self.updater.step(Input::TokenWithdrawn(true), now_s())
     }
 
     /// Decides whether a proxy that uses an assigned ACL token must be authorized afresh, and
@@ -516,9 +535,6 @@ impl Driver {
                 () = sleep_until_s(self.updater.deadline_s()) => Input::Wake,
                 _ = token_checks.tick(), if uses_assigned_token => {
                     match self.check_token().await {
-                        // An earlier check may have found a different token, and marked the proxy's
-                        // token as revoked. Clear that mark, since the original token applies
-                        // again.
                         TokenCheck::Unchanged => Input::TokenWithdrawn(false),
                         TokenCheck::Withdraw => Input::TokenWithdrawn(true),
                         TokenCheck::Reconnect => return,
@@ -540,15 +556,7 @@ impl Driver {
     /// reservation, and updates the proxy's entry in the agent's list of proxies.
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
-        let mut effects = Vec::new();
-        // When the proxy's service changes, withdraw its assigned ACL token until the next
-        // `check_token`. Otherwise a token that is valid only for the old service could briefly get
-        // the configuration of the new one.
-        let uses_assigned_token = self.assigned_token.is_some();
-        if uses_assigned_token && self.changes_service(&input) {
-            self.has_changed_service = true;
-            effects = self.updater.step(Input::TokenWithdrawn(true), now_s());
-        }
+        let mut effects = self.withdraw_token_if_service_changes(&input);
         effects.append(&mut self.updater.step(input, now_s()));
 
         // If the memory budget is short, `fit` cuts the configuration in `effects` down to

@@ -81,7 +81,8 @@ impl PoolOutcome {
         // Before a server switches to a gossip key or removes one, it asks every node for its keys.
         // If the change would fail on any node, the server changes nothing, and returns the nodes'
         // keys in `report.keys`. So if that field is not empty, nothing was changed.
-        if !report.keys.expose().is_empty() {
+        let was_refused = !report.keys.expose().is_empty();
+        if was_refused {
             return None;
         }
         let confirmed_nodes = report.nodes.saturating_sub(report.failed + report.silent);

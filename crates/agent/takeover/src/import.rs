@@ -84,6 +84,7 @@ pub fn convert(
     config: &RuntimeConfig,
 ) -> Result<(Vec<StagedFile>, Report), TakeoverError> {
     let ConsulFiles {
+        // Consul's saved list of gossip members, not a Raft snapshot.
         snapshot,
         keyring,
         tokens,

@@ -102,6 +102,7 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let mut requests = Requests::new(console, flags)?;
     let mut role = requests.read_selected(Noun::Role)?;
+    // Add the policies and identities that the flags name, and then set the role's plain fields.
     grants::fill(&mut requests, &mut role, ExistingGrants::Keep)?;
     requests.fill(&mut role, FIELDS);
     requests.update(Noun::Role, &role)

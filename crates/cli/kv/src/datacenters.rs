@@ -239,8 +239,8 @@ struct KeyInBoth<'a> {
 }
 
 /// Compares the keys of a replicating datacenter (`copy`) with the originals (`source`), and
-/// returns the first key that differs. Held locks are ignored, because they are not replicated:
-/// each datacenter has its own.
+/// returns the first key that differs. Locks are not replicated, so a key is ignored if it is
+/// locked in the source, or is locked in the copy and exists only there.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
     let mut by_key = SortedMap::<&str, KeyInBoth<'a>>::new();
     for pair in copy {
@@ -251,9 +251,8 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // Locked keys are skipped, because locks are not replicated. If the source datacenter has
-        // the key, skip it only if it is locked there. A replicated key must still be compared if
-        // someone has locked only the copy, since its value may be outdated.
+        // A replicated key is still compared if someone has locked only the copy, since its value
+        // may be outdated.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

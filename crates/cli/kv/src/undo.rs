@@ -55,6 +55,7 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, target_params) = write_target(flags)?;
     let timeout = applied::timeout(flags)?;
     let index_flag = flags.text("index");
+    // The only parameter that `target_params` can hold is `recurse`.
     let is_recursive = !target_params.is_empty();
     let is_prefix = key.ends_with('/') || is_recursive;
     let requests = Requests::new(console, flags)?;
@@ -75,23 +76,16 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     describe_last_change(console, &history, &versions, index_flag)?;
     let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
-    // Ask for a dry run even without `-dry-run`, because it shows which keys a session has locked.
-    // The result is `None` if the servers are too old to support dry runs.
-    let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
-    // Servers that support dry runs have just made this check themselves.
-    if dry_run_result.is_none() && index_flag.is_none() {
-        refuse_after_rollback(&requests, key)?;
-    }
+    let server_preview = preview(&requests, key, &undo_params, index_flag)?;
     // The changes since the state that the undo will restore.
     let mut diffs = history.diff(index_flag, Params::new())?;
     if is_prefix {
-        let given_index = index_flag.and_then(|index| index.parse().ok());
-        let before_last_change = versions.first().map(|last| last.index - 1);
-        let target_index = given_index.or(before_last_change).unwrap_or(cas_index);
+        // A prefix without any history has nothing to go back to, so it stays as it is now.
+        let target_index = index_to_restore(index_flag, &versions).unwrap_or(cas_index);
         let unrevertable = without_history(&requests, key, target_index, &diffs)?;
         print_left_out(console, "Without history", unrevertable);
     }
-    if let Some(result) = dry_run_result {
+    if let Some(result) = server_preview {
         let changes: Vec<KeyDiff> = decode(result)?;
         leave_out_locked_keys(console, &mut diffs, changes);
     }
@@ -115,6 +109,32 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Ok(())
     }
+}
+
+/// Has the servers check the undo and list its changes, without writing. This is needed even
+/// without `-dry-run`, because it shows which keys a session has locked.
+///
+/// Returns `None` if the servers are too old for that. The check for a rolled-back rollout, which
+/// newer servers make themselves, is then made here.
+fn preview(
+    requests: &Requests,
+    key: &str,
+    undo_params: &Params,
+    index_flag: Option<&str>,
+) -> Result<Option<Value>, Failure> {
+    let changes = requests.dry_run((UNDO, key), undo_params, &Value::Null)?;
+    if changes.is_none() && index_flag.is_none() {
+        refuse_after_rollback(requests, key)?;
+    }
+    Ok(changes)
+}
+
+/// Returns the index to which the undo goes back: that of `-index`, or else the one just before the
+/// last change. Returns `None` if there is neither.
+fn index_to_restore(index_flag: Option<&str>, versions: &[KeyVersion]) -> Option<u64> {
+    let given_index = index_flag.and_then(|index| index.parse().ok());
+    let before_last_change = versions.first().map(|last| last.index - 1);
+    given_index.or(before_last_change)
 }
 
 /// Fails if the newest staged rollout of `key` has been rolled back. The user probably wants to
@@ -153,6 +173,9 @@ fn show_reverted(console: &mut Console, diffs: &[KeyDiff]) {
 ///
 /// It also warns in two cases where the undo may not go back as far as the user expects. The last
 /// change may itself have been an undo, or it may be just one of many writes in quick succession.
+///
+/// Fails if the history lists the newest version, but lacks the change that wrote it. Such a
+/// version has no `time`.
 fn describe_last_change(
     console: &mut Console,
     history: &KeyHistory<'_>,
@@ -184,11 +207,12 @@ fn describe_last_change(
     } else {
         None
     };
+    // The warning about an earlier undo quotes no key, so its line breaks are intended.
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
-    // Print each message with a single call to `console.line`, which escapes line breaks. The
-    // messages quote a key, and a key may contain line breaks.
+    // A note about a burst quotes a key, which may contain line breaks. So print each note with a
+    // single call to `console.line`, which escapes them.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }
@@ -206,6 +230,7 @@ fn without_history(
     let (pairs, _) = requests.list(prefix)?;
     let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
+    // A key that shows a difference has a history.
     for diff in diffs {
         keys.remove(&diff.key);
     }

@@ -148,6 +148,7 @@ fn describe_mode(status: &Status) -> &'static str {
         Mode::Serving if !status.accepts_writes => {
             "Tribune refuses writes while Consul's servers run. Stop them."
         }
+        // Another cluster shares the gossip pool, and may be the one that serves the datacenter.
         Mode::Serving if !status.foreign_servers.is_empty() => "This cluster accepts writes.",
         Mode::Serving => "Tribune's servers serve the datacenter.",
         Mode::Standby => "Tribune is in standby: it refuses writes.",

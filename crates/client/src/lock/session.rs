@@ -204,6 +204,7 @@ async fn release_key(lock: &Lock, session: &str, time_max: Duration) -> Result<b
 ///
 /// After a transient error, the release may only be slow, or may have been dropped in an election.
 /// So this repeats the release, and meanwhile watches whether the key becomes free.
+/// `time_max` limits each request, and also all the repeats together.
 async fn release_key_with_retries(
     lock: &Lock,
     session: &str,

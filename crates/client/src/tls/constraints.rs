@@ -41,14 +41,13 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
             }
         }
 
-        let must_match = list.tag == PERMITTED;
+        let is_permitted_list = list.tag == PERMITTED;
         for name in &names {
             // A list constrains only the types of names for which it has an entry.
             let is_constrained = bases.iter().any(|base| base.tag == name.tag);
-            // A CA's constraints are a list of permitted names and a list of excluded names. `name`
-            // must match the first kind of list, and must not match the second kind. If `name`
-            // cannot be parsed, the certificate is rejected.
-            if is_constrained && is_within_any(name, &bases)? != must_match {
+            // `name` must be within a list of permitted names, and outside a list of excluded ones.
+            // A name that cannot be parsed rejects the certificate too.
+            if is_constrained && is_within_any(name, &bases)? != is_permitted_list {
                 return None;
             }
         }

@@ -154,6 +154,9 @@ pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
 ///
 /// The issuer name is copied byte for byte from the subject of `ca`. A verifier finds the CA by
 /// comparing those two names, and might not recognize a name that is encoded differently.
+///
+/// `algorithm` is the DER content of the signature's `AlgorithmIdentifier`, without the enclosing
+/// `SEQUENCE`.
 pub fn reissue(
     draft: &[u8],
     ca: &[u8],

@@ -32,19 +32,27 @@ impl Profile {
         gzip(&profile)
     }
 
-    /// Writes the fields of a `Profile` message. The literal numbers are field numbers from pprof's
+    /// Writes the fields of a `Profile` message. The field numbers are from pprof's
     /// `profile.proto`.
     fn write_fields(&self, out: &mut CodedOutputStream<'_>) -> ProtobufResult<()> {
+        const SAMPLE_TYPE: u32 = 1;
+        const SAMPLE: u32 = 2;
+        const MAPPING: u32 = 3;
+        const LOCATION: u32 = 4;
+        const FUNCTION: u32 = 5;
+        const STRING_TABLE: u32 = 6;
+        const START_TIME: u32 = 9;
+        const DURATION: u32 = 10;
+
         let mut strings = vec!["", self.kind.0, self.kind.1];
         // A name's index in the string table also serves as the id of its function and of its
         // location.
         let mut ids = BTreeMap::new();
 
-        // Field 1 is the sample type, whose name and unit are entries 1 and 2 of the string table.
-        out.write_bytes(1, &numbers([(1, 1), (2, 2)])?)?;
+        // The sample type's name and unit are entries 1 and 2 of the string table.
+        out.write_bytes(SAMPLE_TYPE, &numbers([(1, 1), (2, 2)])?)?;
 
-        // Write each sample as a nested message in protobuf field 2. Within that message, field 1
-        // holds the location ids of the sample's stack, and field 2 holds the sample's value.
+        // Within a sample, field 1 holds the location ids of its stack, and field 2 its value.
         for (stack, amount) in &self.samples {
             let mut fields = Vec::new();
             for name in stack {
@@ -55,29 +63,27 @@ impl Profile {
                 fields.push((1, *id));
             }
             fields.push((2, *amount));
-            out.write_bytes(2, &numbers(fields)?)?;
+            out.write_bytes(SAMPLE, &numbers(fields)?)?;
         }
 
-        // Field 3 is a single mapping, with an id (1) and with `has_functions` (7) set. That tells
+        // There is a single mapping, with an id (1) and with `has_functions` (7) set. That tells
         // pprof that the profile already contains the function names.
-        out.write_bytes(3, &numbers([(1, 1), (7, 1)])?)?;
+        out.write_bytes(MAPPING, &numbers([(1, 1), (7, 1)])?)?;
 
-        // Each name gets a location (field 4) and a function (field 5). A location has an id (1), a
-        // mapping id (2) and a line (4), which holds the function's id (1). A function has an id
-        // (1) and a name (2). Concatenating encoded fields gives one message with all of them.
+        // Each name gets a location and a function. A location has an id (1), a mapping id (2) and
+        // a line (4), which holds the function's id (1). A function has an id (1) and a name (2).
+        // Concatenating encoded fields gives one message with all of them.
         for &id in ids.values() {
             let line = message(|out| out.write_bytes(4, &numbers([(1, id)])?))?;
-            out.write_bytes(4, &[numbers([(1, id), (2, 1)])?, line].concat())?;
-            out.write_bytes(5, &numbers([(1, id), (2, id)])?)?;
+            out.write_bytes(LOCATION, &[numbers([(1, id), (2, 1)])?, line].concat())?;
+            out.write_bytes(FUNCTION, &numbers([(1, id), (2, id)])?)?;
         }
 
-        // Field 6 is the string table, and fields 9 and 10 are the profile's start time and
-        // duration.
         for string in &strings {
-            out.write_string(6, string)?;
+            out.write_string(STRING_TABLE, string)?;
         }
-        out.write_uint64(9, nanos(unix_time().saturating_sub(self.duration)))?;
-        out.write_uint64(10, nanos(self.duration))
+        out.write_uint64(START_TIME, nanos(unix_time().saturating_sub(self.duration)))?;
+        out.write_uint64(DURATION, nanos(self.duration))
     }
 
     /// Renders the profile as readable text, with one line per sample.

@@ -103,6 +103,7 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
              current. Try again once it has one",
         ));
     }
+    // `report.index` is the index of the last change of mode, so in `Withdrawn` of the withdrawal.
     let withdrawal_index = report.index;
     let has_consul_servers = !report.consul_servers.is_empty();
     let reason = match (report.mode, report.restored_backup_index) {
@@ -118,6 +119,7 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
                  writes since this cluster was paused, add -force",
             ));
         }
+        // What remains is `Withdrawn` with a recent backup, and `Standby` without Consul's servers.
         _ if has_consul_servers => "Consul's servers in its gossip pool may have newer data",
         _ => return Ok(()),
     };

@@ -31,6 +31,12 @@ fn state_before(change_index: u64) -> u64 {
     change_index - 1
 }
 
+/// True if the history has dropped the change that wrote `version`. Such a version is listed only
+/// because the record of the next change includes the value that it overwrote.
+fn is_dropped(version: &KeyVersion) -> bool {
+    version.time.is_none()
+}
+
 /// The history of a key or a prefix.
 pub(crate) struct KeyHistory<'a> {
     pub requests: &'a Requests,
@@ -68,11 +74,7 @@ impl KeyHistory<'_> {
         let (what, restored_state) = if let Some(index) = index_in_undo_reason(&last.reason) {
             ("was an undo", Some(index))
         } else if last.reason == UNDO_REASON {
-            // This is the reason that `kv undo` records when it has no `-index`. Such an undo
-            // reverts the latest change, so it restored the keys to what they were before that
-            // change.
-            let undone_state = state_before(last.index);
-            ("was an undo", self.previous_state(undone_state))
+            ("was an undo", self.state_restored_by_plain_undo(last.index))
         } else if last.reason.is_empty() {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
@@ -85,8 +87,8 @@ impl KeyHistory<'_> {
                 .iter()
                 .take_while(|version| version.index == last.index)
                 .find(|version| !version.deleted)?;
-            let index = self.restored_state(&written.key)?;
-            ("restored earlier values, as an undo does", Some(index))
+            let state = self.find_restored_state(&written.key)?;
+            ("restored earlier values, as an undo does", Some(state))
         };
         let suggested_index =
             restored_state.and_then(|state| self.unseen_older_state(state, last.index));
@@ -98,6 +100,12 @@ impl KeyHistory<'_> {
             "Warning: the last change {what}. This reverts that undo, and brings back what it \
              replaced.\nTo go further back instead, {advice} `tribune kv history`."
         ))
+    }
+
+    /// Returns the state that a `kv undo` without `-index` has restored. With changes at 10 and 20,
+    /// an undo at 30 has reverted the change at 20, and so has restored the state 19.
+    fn state_restored_by_plain_undo(&self, undo_index: u64) -> Option<u64> {
+        self.previous_state(state_before(undo_index))
     }
 
     /// Finds a state to suggest for `kv undo -index`, older than the `restored_state` to which the
@@ -127,7 +135,7 @@ impl KeyHistory<'_> {
             .ok()?;
         found
             .first()
-            .filter(|change| change.time.is_some())
+            .filter(|change| !is_dropped(change))
             .map(|change| state_before(change.index))
     }
 
@@ -136,7 +144,7 @@ impl KeyHistory<'_> {
     ///
     /// `key` must be one of the keys that the newest change wrote. Its history provides the
     /// candidate: the last time that it had its current value.
-    fn restored_state(&self, key: &str) -> Option<u64> {
+    fn find_restored_state(&self, key: &str) -> Option<u64> {
         let only_this_key = vec![("recurse", "false".to_owned())];
         let key_history = KeyHistory {
             requests: self.requests,
@@ -151,15 +159,13 @@ impl KeyHistory<'_> {
                 && old.flags == current.flags
                 && old.value == current.value
         };
-        // The versions are sorted newest first, so each one has replaced the next in the list.
-        let mut replacements = versions.iter().zip(versions.iter().skip(1));
-        let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
-        // `key` had its current value once before, until `replacement` overwrote it. So the last
-        // change may have been an undo to the index just before `replacement`. Test that by
-        // comparing the keys at that index with the current ones.
-        let index = state_before(replacement.index);
-        let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
-        differences.is_empty().then_some(index)
+        // `key` had its current value once before, until the next newer version overwrote it. The
+        // last change may have been an undo to the state just before that overwrite.
+        let mut newer_and_older = versions.iter().zip(versions.iter().skip(1));
+        let (overwrite, _) = newer_and_older.find(|(_, older)| is_same(older))?;
+        let state = state_before(overwrite.index);
+        let differences = self.diff(Some(&state.to_string()), Vec::new()).ok()?;
+        differences.is_empty().then_some(state)
     }
 
     /// Reads the history, newest first. Also returns the index of the response.
@@ -179,17 +185,13 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// When a key changes many times in quick succession (a burst), the history keeps only the first
-/// change and the last few. If `version` is the last of the dropped changes, returns the first
-/// change of its burst.
+/// If `version` is the last change that the history has dropped from a burst of writes to a key,
+/// returns the first change of that burst.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    // The history drops the middle of a rapid series of writes. The last dropped write is still
-    // listed, because the record of the next write includes the value that it overwrote. Only such
-    // a version has no timestamp.
-    if version.time.is_some() {
+    if !is_dropped(version) {
         return None;
     }
     versions
@@ -220,9 +222,11 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
     notes
 }
 
-/// Returns true if a version of a key could belong to a rapid series of changes (a burst) that ends
-/// with the newest write. That write must have changed the same key, at most `BURST_KEPT` versions
-/// later. `newer_indexes` lists the key's later versions, newest first.
+/// Returns true if a version of a key could be the gap in a burst of writes that ends with the
+/// newest write. `newer_indexes` lists the key's later versions, newest first.
+///
+/// The history keeps `BURST_KEPT` changes after the gap. If the key has more later versions than
+/// that, the newest write came after the burst.
 fn is_in_last_burst(newer_indexes: &[u64], newest_index: Option<u64>) -> bool {
     let has_newest_write = newer_indexes.first().copied() == newest_index;
     has_newest_write && newer_indexes.len() <= BURST_KEPT

@@ -150,11 +150,12 @@ pub(super) async fn run(
         has_sent_signal.set(true);
         processes.send(signal);
     };
-    let mut ended = pin!(wait_for_end(&mut child, &processes, &has_sent_signal));
+    let mut program_end = pin!(wait_for_end(&mut child, &processes, &has_sent_signal));
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
-    // When to send SIGKILL to the program. It is set once the program has been asked to stop.
+    // When to send the next SIGKILL, or `None` until the program has been asked to stop. Repeated
+    // signals do not move this time. The loss of the lock replaces it.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -168,13 +169,13 @@ pub(super) async fn run(
                 }
                 send(signal);
             }
-            end = &mut ended => break end,
+            end = &mut program_end => break end,
             () = &mut lost, if !is_lost => {
                 processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // The loss of the lock replaces a kill time that SIGINT or SIGTERM has set, even an
-                // earlier one. The new time still respects the lock's deadline.
+                // This may be later than a kill time that SIGINT or SIGTERM has set. That is safe,
+                // because the program is still killed by the lock's deadline.
                 kill_at = Some(kill_time_after_loss(deadline()));
             }
             () = sleep_until_or_forever(kill_at) => {
@@ -232,11 +233,11 @@ async fn sleep_until_or_forever(wake_at: Option<Instant>) {
 /// Waits for the child program to exit. If the program was sent a signal, this also waits for the
 /// processes that the program has started.
 ///
-/// Ctrl-C needs special care, because there are two cases:
-/// - The program is in our process group (`shares_interrupts`). Both the program and this process
-///   then receive the signal.
-/// - The program alone is in the terminal's foreground (`hides_interrupts`). Only the program then
-///   receives the signal, and we have to infer the Ctrl-C from its exit status.
+/// Who receives a Ctrl-C depends on how the program was started. Exactly one case applies:
+/// - It is in our process group (`shares_interrupts`): both the program and this process.
+/// - It has the terminal to itself (`hides_interrupts`): only the program, so we have to infer the
+///   Ctrl-C from its exit status.
+/// - Neither: only this process. `run` forwards the signal, and nothing more is needed here.
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,
@@ -248,20 +249,10 @@ async fn wait_for_end(
         // briefly, so that `run` handles that signal first and sets `has_sent_signal`.
         sleep(POLL_INTERVAL).await;
     }
-    let exit_status = status.as_ref().ok().copied();
-    // A Ctrl-C is passed on only if the signal itself has killed the program. Read this before
-    // `ended`, which takes the terminal back from the program.
-    let interrupt_to_pass_on = exit_status.and_then(|status| processes.interrupt(status));
-    // Clean up if the program seems to have been stopped by Ctrl-C. Unlike `interrupt` above,
-    // `was_interrupted` also accepts an exit code such as 130 as evidence.
-    if exit_status.is_some_and(|status| processes.was_interrupted(status)) {
-        // The processes that the program has left behind get the same time as after a SIGINT.
-        let have_ended = timeout(STOP_TIME_MAX, processes.ended()).await.is_ok();
-        if !have_ended {
-            has_sent_signal.set(true);
-            processes.send(Signal::KILL);
-        }
-    }
+    let interrupt_to_pass_on = match status.as_ref().ok().copied() {
+        Some(status) => clean_up_after_hidden_ctrl_c(status, processes, has_sent_signal).await,
+        None => None,
+    };
     // After a signal, the program's other processes may still be cleaning up, so wait for them too.
     // A program in the terminal's foreground may have handled a Ctrl-C and then exited normally, so
     // its processes are awaited in any case. This wait has no time limit of its own.
@@ -269,6 +260,29 @@ async fn wait_for_end(
         processes.ended().await;
     }
     (status, interrupt_to_pass_on)
+}
+
+/// If the program's exit status suggests a Ctrl-C that only the program has received, gives its
+/// remaining processes the same time to end as after a SIGINT, and then kills them.
+///
+/// An exit code such as 130 is enough evidence for that. The `Interrupt` to pass on is returned
+/// only if the signal itself has killed the program.
+async fn clean_up_after_hidden_ctrl_c(
+    status: ExitStatus,
+    processes: &Processes,
+    has_sent_signal: &Cell<bool>,
+) -> Option<Interrupt> {
+    // Ask this before `Processes::ended`, which takes the terminal back from the program.
+    let certain_interrupt = processes.interrupt(status);
+    let is_ctrl_c_likely = processes.was_interrupted(status);
+    if is_ctrl_c_likely {
+        let have_ended = timeout(STOP_TIME_MAX, processes.ended()).await.is_ok();
+        if !have_ended {
+            has_sent_signal.set(true);
+            processes.send(Signal::KILL);
+        }
+    }
+    certain_interrupt
 }
 
 fn status_text(status: ExitStatus) -> String {

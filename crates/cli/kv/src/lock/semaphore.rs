@@ -37,7 +37,8 @@ const LEAVE_ATTEMPTS_MAX: usize = 100;
 /// The index for a read that does not wait for a change.
 const READ_AT_ONCE: u64 = 0;
 
-/// The value of the key `.lock`.
+/// The semaphore as of one read. `limit` and `holders` are the value of the key `.lock`. The other
+/// fields are not stored: `Semaphore::read` derives them from the listing of the prefix.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Semaphore {
@@ -98,17 +99,17 @@ impl Semaphore {
             .iter()
             .map(|pair| pair.session.clone())
             .collect();
-        let without_key = semaphore
+        let no_longer_contending = semaphore
             .holders
             .keys()
             .filter(|holder| !semaphore.contenders.contains(*holder));
-        semaphore.vanished = without_key.cloned().collect();
+        semaphore.vanished = no_longer_contending.cloned().collect();
         semaphore.response_index = answer.meta.index;
         Ok(semaphore)
     }
 
     /// Returns true if the key `.lock` existed when the semaphore was read.
-    fn has_key(&self) -> bool {
+    fn is_stored(&self) -> bool {
         self.modify_index != 0
     }
 
@@ -132,7 +133,7 @@ impl Semaphore {
             if may_session_be_alive(request, &holder).await {
                 continue;
             }
-            if has_lock_delay_passed(request, &contender_key(request, &holder), session).await? {
+            if try_clear_contender_key(request, &contender_key(request, &holder), session).await? {
                 self.remove(&holder);
             }
         }
@@ -228,8 +229,9 @@ impl Slot {
         // holder would have to wait for the session's lock-delay.
         let leave_result = leave(request, self.session.id()).await;
         let destroy_result = self.session.destroy().await;
-        // Our slot is freed if either step succeeded: leaving the semaphore, or destroying the
-        // session.
+        // Destroying the session frees our slot too, after the lock-delay. That makes up for a
+        // transient failure to leave the semaphore. A lasting failure is still reported as an
+        // error.
         match (leave_result, destroy_result) {
             (Ok(cleanup), _) => Ok(cleanup),
             (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
@@ -248,52 +250,78 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
         .acquire(contender_key(request, session), value, session)
         .await?;
     let began = Instant::now();
-    let mut index = READ_AT_ONCE;
-    let mut wait = CHANGE_WAIT;
+    let mut next_read = NextRead {
+        after: READ_AT_ONCE,
+        wait: CHANGE_WAIT,
+    };
     loop {
         let time_left = request.wait_max.saturating_sub(began.elapsed());
-        // One attempt to take a slot. It yields true if the session then has one, and false if it
-        // must try again. It also sets `index` and `wait` for the next attempt's blocking read.
-        let attempt = async {
-            let mut semaphore = Semaphore::read(request, index, time_left.min(wait)).await?;
-            index = semaphore.response_index;
-            if !semaphore.contenders.contains(session) {
-                return Err(Error::SessionLost(session.to_owned()));
-            }
-            if semaphore.is_held_by(session) {
-                // An earlier write was applied, although its response was lost.
-                return Ok(true);
-            }
-            // The slot of a vanished holder becomes free when its session's lock-delay ends. That
-            // does not wake a blocking query, so the next query must return soon.
-            wait = if semaphore.vanished.is_empty() {
-                CHANGE_WAIT
-            } else {
-                RETRY_PAUSE
-            };
-            semaphore.remove_stopped(request, session).await?;
-            semaphore.holders.insert(session.to_owned(), true);
-            if semaphore.holders.len() > semaphore.limit {
-                return Ok(false);
-            }
-            let is_stored = semaphore.store(request).await?;
-            if !is_stored {
-                return Ok(false);
-            }
-            // Read the semaphore again to confirm that we hold a slot, because the write above
-            // succeeds even if our session has just ended. A transaction could check the session
-            // during the write, but this command would then need access to `/v1/txn` as well.
-            let confirmed = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
-            Ok::<_, Error>(confirmed.is_held_by(session))
-        };
         let may_retry = !time_left.is_zero();
-        match attempt.await {
-            Ok(false) if may_retry => {}
+        match try_take_slot(request, session, &mut next_read, time_left).await {
+            Ok(Attempt::GotSlot) => return Ok(true),
+            Ok(Attempt::NoSlot) if may_retry => {}
+            Ok(Attempt::NoSlot) => return Ok(false),
+            // A lost session counts as transient, but only a new session could succeed.
             Err(error @ Error::SessionLost(_)) => return Err(error),
             Err(error) if error.is_transient() && may_retry => sleep(RETRY_PAUSE).await,
-            result => return result,
+            Err(error) => return Err(error),
         }
     }
+}
+
+/// The blocking query with which the next attempt to take a slot reads the semaphore.
+struct NextRead {
+    after: u64,
+    wait: Duration,
+}
+
+/// The outcome of one attempt to take a slot of the semaphore.
+enum Attempt {
+    GotSlot,
+    /// The semaphore is full, another contender wrote first, or our write was not confirmed.
+    NoSlot,
+}
+
+/// Makes one attempt to take a slot, and updates `next_read` for the attempt after it.
+async fn try_take_slot(
+    request: &LockRequest,
+    session: &str,
+    next_read: &mut NextRead,
+    time_left: Duration,
+) -> Result<Attempt, Error> {
+    let wait = time_left.min(next_read.wait);
+    let mut semaphore = Semaphore::read(request, next_read.after, wait).await?;
+    next_read.after = semaphore.response_index;
+    if !semaphore.contenders.contains(session) {
+        return Err(Error::SessionLost(session.to_owned()));
+    }
+    if semaphore.is_held_by(session) {
+        // An earlier write was applied, although its response was lost.
+        return Ok(Attempt::GotSlot);
+    }
+    // The slot of a vanished holder becomes free when its session's lock-delay ends. That does not
+    // wake a blocking query, so the next query must return soon.
+    next_read.wait = if semaphore.vanished.is_empty() {
+        CHANGE_WAIT
+    } else {
+        RETRY_PAUSE
+    };
+
+    semaphore.remove_stopped(request, session).await?;
+    semaphore.holders.insert(session.to_owned(), true);
+    let is_over_limit = semaphore.holders.len() > semaphore.limit;
+    if is_over_limit || !semaphore.store(request).await? {
+        return Ok(Attempt::NoSlot);
+    }
+    // Read the semaphore again to confirm that we hold a slot, because the write above succeeds
+    // even if our session has just ended. A transaction could check the session during the write,
+    // but this command would then need access to `/v1/txn` as well.
+    let confirmed = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
+    Ok(if confirmed.is_held_by(session) {
+        Attempt::GotSlot
+    } else {
+        Attempt::NoSlot
+    })
 }
 
 /// Removes `session` from the semaphore's holders, and deletes the semaphore's key if no holder
@@ -302,7 +330,7 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
         let mut semaphore = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
         if !semaphore.remove(session) {
-            return Ok(if semaphore.has_key() {
+            return Ok(if semaphore.is_stored() {
                 Cleanup::KeyInUse
             } else {
                 Cleanup::KeyDeleted
@@ -323,12 +351,12 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     Ok(Cleanup::KeyInUse)
 }
 
-/// Returns true if the lock-delay has passed on `key`, the own key of a holder whose session has
-/// ended. It finds out by trying to lock the key, and deletes the key if that works.
+/// Tries to lock and delete `key`, the contender key of a holder whose session has ended. Returns
+/// true if that works, which shows that the session's lock-delay has passed.
 ///
 /// A timer of our own would start from zero in each run of `tribune lock`. Runs with a `-timeout`
 /// shorter than the delay would then never get the slot.
-async fn has_lock_delay_passed(
+async fn try_clear_contender_key(
     request: &LockRequest,
     key: &str,
     session: &str,

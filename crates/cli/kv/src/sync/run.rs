@@ -24,7 +24,7 @@ use tribune_cli_base::signals::{Signals, exit_code};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::io_text;
 use tribune_file_sync::folder::Files;
-use tribune_file_sync::inputs::Inputs;
+use tribune_file_sync::inputs::{Inputs, ReadError};
 use tribune_file_sync::{HeldKeys, LostKey, folder_prefix, hash, shortened, signal_named};
 use tribune_os::posix::Signal;
 use tribune_os::process::limits::ENVIRONMENT_BYTES_MAX;
@@ -106,7 +106,8 @@ enum RunError {
     TooLarge,
 }
 
-/// The values of environment variables, by name.
+/// The values of environment variables, by name. This reuses the map of file contents from the
+/// folder sync, so that its `hash` function works on variables too.
 type Variables = Files;
 
 /// The running child program.
@@ -120,7 +121,7 @@ struct Program {
 struct Ending {
     result: Result<(), Failure>,
     /// True if the child program could not be started, or has failed without being told to stop.
-    has_failed: bool,
+    has_program_failed: bool,
 }
 
 impl Ending {
@@ -129,7 +130,7 @@ impl Ending {
     fn without_program_failure(result: Result<(), Failure>) -> Ending {
         Ending {
             result,
-            has_failed: false,
+            has_program_failed: false,
         }
     }
 }
@@ -159,6 +160,7 @@ struct Runner<'a> {
     change_signal: Option<Signal>,
     /// The time from SIGTERM to SIGKILL when the child program is stopped.
     stop_timeout: Duration,
+    /// `None` before the first start, and briefly during a restart or at the end.
     program: Option<Program>,
     /// The environment variables, by name, with which the child program was last started or for
     /// which it was last sent the signal from `-signal`.
@@ -172,7 +174,7 @@ struct Runner<'a> {
     /// Set if the user has killed the child program with Ctrl-C. The terminal sends that signal
     /// only to the program in its foreground, so a script that runs this command has not received
     /// it. We forward the signal to the script just before we exit.
-    interrupt: Option<Interrupt>,
+    ctrl_c_to_forward: Option<Interrupt>,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -216,14 +218,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         variables: Variables::new(),
         held: HashMap::new(),
         is_on_trial: false,
-        interrupt: None,
+        ctrl_c_to_forward: None,
     };
     runtime()?.block_on(async {
         let reporter = Reporter::start(&client);
-        let Ending { result, has_failed } = runner.supervise(console, &reporter, interval).await;
+        let Ending {
+            result,
+            has_program_failed,
+        } = runner.supervise(console, &reporter, interval).await;
         reporter.set(runner.reported());
-        reporter.end(has_failed).await;
-        if let Some(interrupt) = runner.interrupt.take() {
+        reporter.end(has_program_failed).await;
+        if let Some(interrupt) = runner.ctrl_c_to_forward.take() {
             interrupt.pass_on();
         }
         result
@@ -259,7 +264,7 @@ impl Runner<'_> {
         // started program must also keep running until then for its values to count as applied.
         let mut interval_ends_at = Instant::now();
         // True once the program was told to stop, by a forwarded signal.
-        let mut is_ending = false;
+        let mut was_told_to_stop = false;
         loop {
             reporter.set(self.reported());
             let Runner {
@@ -271,7 +276,7 @@ impl Runner<'_> {
             } = &mut *self;
             let has_program = program.is_some();
             let keeps_first_values = has_program && flags.bool("once");
-            let follows_keys = !is_ending && !keeps_first_values;
+            let follows_keys = !was_told_to_stop && !keeps_first_values;
             let program_exited = async { program.as_mut()?.child.wait().await.ok() };
             let keys_changed = async {
                 sleep_until(interval_ends_at).await;
@@ -284,11 +289,11 @@ impl Runner<'_> {
                         return Ending::without_program_failure(Err(Failure::code(1)));
                     };
                     forward_signal(&program.processes, signal);
-                    is_ending |= ENDING_SIGNALS.contains(&signal);
+                    was_told_to_stop |= ENDING_SIGNALS.contains(&signal);
                 }
                 // This branch is disabled while no program runs.
                 Some(status) = program_exited => {
-                    return self.end_after_exit(status, is_ending).await;
+                    return self.end_after_exit(status, was_told_to_stop).await;
                 }
                 // The newly started program has run for a whole `interval`, so tell the agent that
                 // its values are applied. This branch comes before the next one, so that a steady
@@ -298,11 +303,7 @@ impl Runner<'_> {
                     match self.update(console, &mut signals).await {
                         Ok(AfterUpdate::Continue) => {}
                         Ok(AfterUpdate::Exit) => return Ending::without_program_failure(Ok(())),
-                        Err(why) => {
-                            self.record_fatal_failure(&why.to_string());
-                            let result = Err(Failure::text(format!("Error! {why}")));
-                            return Ending { result, has_failed: true };
-                        }
+                        Err(why) => return self.end_after_failed_start(&why),
                     }
                     if self.program.is_some() {
                         interval_ends_at = Instant::now() + interval;
@@ -312,23 +313,32 @@ impl Runner<'_> {
         }
     }
 
+    /// Records why the child program could not be started, and says how `run` ends.
+    fn end_after_failed_start(&mut self, why: &RunError) -> Ending {
+        self.record_no_program(&why.to_string());
+        Ending {
+            result: Err(Failure::text(format!("Error! {why}"))),
+            has_program_failed: true,
+        }
+    }
+
     /// Cleans up after the child program has exited, and says how `run` ends. `was_told_to_stop` is
     /// true if a signal to exit has been forwarded to the program.
     async fn end_after_exit(&mut self, status: ExitStatus, was_told_to_stop: bool) -> Ending {
         let processes = self.program.as_ref().map(|program| &program.processes);
-        // An exit code such as 130 suggests a Ctrl-C, so the exit does not set `has_failed`. The
-        // signal is forwarded to the script that runs this command only if the signal itself has
+        // A likely Ctrl-C, such as the exit code 130, is no failure of the program. Forwarding the
+        // Ctrl-C to the script that runs this command needs certainty: the signal itself must have
         // killed the program.
-        let seems_interrupted = processes.is_some_and(|group| group.was_interrupted(status));
-        self.interrupt = processes.and_then(|group| group.interrupt(status));
+        let is_ctrl_c_likely = processes.is_some_and(|group| group.was_interrupted(status));
+        self.ctrl_c_to_forward = processes.and_then(|group| group.interrupt(status));
         self.stop().await;
         // Even a successful exit is recorded as a failure, because nothing uses the values any
         // more. Otherwise `kv applied` would still count this node as up to date.
-        self.record_fatal_failure(&format!("the program has exited ({status})"));
-        let has_failed = !was_told_to_stop && !seems_interrupted && !status.success();
+        self.record_no_program(&format!("the program has exited ({status})"));
+        let has_program_failed = !was_told_to_stop && !is_ctrl_c_likely && !status.success();
         Ending {
             result: exit(status),
-            has_failed,
+            has_program_failed,
         }
     }
 
@@ -373,20 +383,15 @@ impl Runner<'_> {
     /// Refused access and invalid keys are an `Err`, which ends the command, only before the first
     /// start of the program. Later they are printed and reported, and the program keeps running.
     fn read_new_values(&mut self, console: &mut Console) -> Result<Option<NewValues>, RunError> {
+        let is_first_start = self.program.is_none();
         // `inputs` can also watch services in the catalog, but this command reads only keys.
         let no_services = BTreeSet::new();
         if let Some(error) = self.inputs.error(&no_services).cloned() {
-            if error.is_refusal && self.program.is_none() {
+            if error.is_refusal && is_first_start {
                 return Err(RunError::Refused(error.text));
             }
             console.error(&format!("Error! {}", error.text));
-            // `failed` tells the agent which version of the keys could not be applied. No keys were
-            // read, so `error.version()` gives a special value that means "every version" if the
-            // read was refused, and `None` if the error is temporary.
-            for status in &mut self.statuses {
-                status.failed = error.version();
-                status.error = shortened(&error.text);
-            }
+            self.record_read_error(&error);
             return Ok(None);
         }
         if !self.inputs.is_complete() {
@@ -397,7 +402,7 @@ impl Runner<'_> {
         };
         let variables = match self.variables_from_keys(console) {
             Ok(variables) => variables,
-            Err(why) if self.program.is_none() => return Err(why),
+            Err(why) if is_first_start => return Err(why),
             Err(why) => {
                 console.error(&format!("Error! {why}. The program keeps its variables"));
                 self.record_failure(&why.to_string());
@@ -434,6 +439,9 @@ impl Runner<'_> {
 
     /// Records that the child program is running with the latest values of the keys, in the
     /// statuses that are sent to the agent.
+    ///
+    /// `supervise` takes in no changes during a trial, so at its end `inputs` still has the keys
+    /// with which the program was started.
     fn record_applied(&mut self) {
         self.is_on_trial = false;
         for status in &mut self.statuses {
@@ -461,9 +469,18 @@ impl Runner<'_> {
         }
     }
 
+    /// Records that the keys could not be read, so that their version is unknown. A refused read is
+    /// reported to the agent as a failure of every version, and a temporary error of none.
+    fn record_read_error(&mut self, error: &ReadError) {
+        for status in &mut self.statuses {
+            status.failed = error.version();
+            status.error = shortened(&error.text);
+        }
+    }
+
     /// Records a failure after which no child program is running, so that the statuses for the
     /// agent say that no values are in use.
-    fn record_fatal_failure(&mut self, why: &str) {
+    fn record_no_program(&mut self, why: &str) {
         self.record_failure(why);
         for status in &mut self.statuses {
             status.applied = None;

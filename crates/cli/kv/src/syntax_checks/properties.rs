@@ -77,6 +77,7 @@ pub(super) fn has_several_documents(text: &str) -> bool {
     let mut previous_first_char = None;
     for line in text.split('\n') {
         let first_char = line.trim_start_matches(BLANKS).chars().next();
+        // A separator is part of a comment if the line above begins with the same `#` or `!`.
         let continues_comment = previous_first_char == first_char;
         let is_separator = matches!(line.trim_end(), "#---" | "!---") && !continues_comment;
         if is_separator && has_seen_property {
@@ -103,7 +104,7 @@ fn unescape(text: &str) -> Option<String> {
         } else {
             None
         };
-        let character = match escaped {
+        let unescaped = match escaped {
             Some('u') => {
                 units.push(read_hex_unit(&mut characters)?);
                 continue;
@@ -115,7 +116,7 @@ fn unescape(text: &str) -> Option<String> {
             Some(other) => other,
             None => character,
         };
-        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+        units.extend_from_slice(unescaped.encode_utf16(&mut [0; 2]));
     }
     Some(String::from_utf16_lossy(&units))
 }

@@ -35,6 +35,7 @@ pub(super) fn spread(text: &str) -> Result<Leaves, FormatError> {
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
         let depth = 0;
+        // The events that start or end a stream or a document are no nodes, and add nothing.
         documents.extend(reader.node(event, depth)?);
         documents.retain(has_content);
         if documents.len() > 1 {

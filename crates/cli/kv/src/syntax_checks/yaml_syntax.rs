@@ -13,8 +13,9 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// The number of repairs (rewrites of syntax that only libyaml accepts) that a YAML file of any
-/// size is allowed. A longer file is allowed one per line, as far as [`PARSED_BYTES_MAX`] permits.
+/// Our parser rejects some YAML that libyaml accepts, so the text is rewritten at each such place:
+/// a *repair*. A file of any size is allowed this many repairs. A longer file is allowed one per
+/// line, as far as [`PARSED_BYTES_MAX`] permits.
 const REPAIRS_MIN: usize = 256;
 /// Limits the total bytes that are parsed for one YAML file, because the whole file is parsed again
 /// after each repair. The first `REPAIRS_MIN` repairs are allowed even beyond this limit.
@@ -162,7 +163,8 @@ fn without_tabs_in_brackets(text: &str) -> Option<String> {
         return None;
     }
     // We need the parser to tell us which lines are inside `[...]` or `{...}`, but it rejects
-    // `text` because of the tabs. So parse a copy in which every tab is a space.
+    // `text` because of the tabs. So parse a copy in which every tab is a space. That parse
+    // cannot recurse further, because this function returns at once for a text without tabs.
     let without_any_tabs = text.replace('\t', " ");
     let in_brackets = lines_in_brackets(&ValidYaml::new(&without_any_tabs).ok()?);
     let mut changed = String::new();

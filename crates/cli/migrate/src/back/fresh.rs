@@ -58,6 +58,9 @@ async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
 /// We ask Consul for its members, but a new, empty Consul cluster may not know the operator's ACL
 /// token. So this also probes the addresses that Consul's servers had before the migration to
 /// Tribune.
+///
+/// `migrate back` gives the new servers a gossip port that no agent uses, `new_gossip_port`. That
+/// tells them apart from the other members.
 pub(super) async fn find(
     consul: &Client,
     directory: &Directory,
@@ -119,19 +122,9 @@ pub(super) async fn await_ready(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
-        let why_not_ready = match consul.get("/v1/operator/autopilot/health").await {
-            Ok(_) if !needs_token(consul).await => return Ok(()),
-            Ok(_) => add_token(consul, directory, journal).await?.reason,
-            Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
-                add_token(consul, directory, journal).await?.reason
-            }
-            Err(error) if error.status() == Some(STATUS_UNHEALTHY) => {
-                if journal.progress.may_be_in_pool() && sees_pool(consul).await? {
-                    return Ok(());
-                }
-                "a server is unhealthy".to_owned()
-            }
-            Err(error) => error.to_string(),
+        let why_not_ready = match poll_readiness(consul, directory, journal).await? {
+            Readiness::Ready => return Ok(()),
+            Readiness::NotYet(reason) => reason,
         };
         if began.elapsed() > time_max {
             let address = consul::address(consul);
@@ -143,6 +136,35 @@ pub(super) async fn await_ready(
     }
 }
 
+enum Readiness {
+    Ready,
+    /// Has the reason why Consul is not ready, to show if time runs out.
+    NotYet(String),
+}
+
+/// Asks Consul once whether it is ready. If it refuses the operator's token, tries to add the
+/// token. Only a later call can then find Consul ready.
+async fn poll_readiness(
+    consul: &Client,
+    directory: &Directory,
+    journal: &mut Journal,
+) -> Result<Readiness, Failure> {
+    match consul.get("/v1/operator/autopilot/health").await {
+        Ok(_) if !needs_token(consul).await => Ok(Readiness::Ready),
+        Ok(_) => add_token(consul, directory, journal).await,
+        Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
+            add_token(consul, directory, journal).await
+        }
+        Err(error) if error.status() == Some(STATUS_UNHEALTHY) => {
+            if journal.progress.may_be_in_pool() && sees_pool(consul).await? {
+                return Ok(Readiness::Ready);
+            }
+            Ok(Readiness::NotYet("a server is unhealthy".to_owned()))
+        }
+        Err(error) => Ok(Readiness::NotYet(error.to_string())),
+    }
+}
+
 /// Returns true if Consul refuses the operator's ACL token, as an empty cluster usually does.
 async fn needs_token(consul: &Client) -> bool {
     consul
@@ -151,19 +173,13 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(STATUS_FORBIDDEN))
 }
 
-/// Tells `await_ready` to ask Consul again whether it is ready.
-struct PollAgain {
-    /// Why Consul is not ready, to show if time runs out.
-    reason: String,
-}
-
-/// Bootstraps Consul's ACL system, and tries to add the operator's token to it. Even after a
-/// success, the caller has to poll again, to see that Consul accepts the token.
+/// Bootstraps Consul's ACL system, and tries to add the operator's token to it. Even a success is
+/// `NotYet`, because the caller has to poll again to see that Consul accepts the token.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
     journal: &mut Journal,
-) -> Result<PollAgain, Failure> {
+) -> Result<Readiness, Failure> {
     #[derive(Deserialize)]
     struct BootstrapToken {
         #[serde(rename = "SecretID")]
@@ -192,9 +208,7 @@ async fn add_token(
             // Consul may accept the operator's token after all, if it is the configured initial
             // management token, which a newly elected leader creates by itself.
             if !needs_token(consul).await {
-                return Ok(PollAgain {
-                    reason: error.to_string(),
-                });
+                return Ok(Readiness::NotYet(error.to_string()));
             }
             // If an earlier attempt of ours did the bootstrap, it has saved the token.
             let Some(secret) = &journal.bootstrap_token else {
@@ -209,9 +223,7 @@ async fn add_token(
         }
         // The bootstrap may succeed later, for example once Consul has a leader.
         Err(error) => {
-            return Ok(PollAgain {
-                reason: error.to_string(),
-            });
+            return Ok(Readiness::NotYet(error.to_string()));
         }
     };
 
@@ -227,9 +239,9 @@ async fn add_token(
     // The restore will invalidate the bootstrap token, so a later run must not try to use it.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
-    Ok(PollAgain {
-        reason: "it does not accept your token yet".to_owned(),
-    })
+    Ok(Readiness::NotYet(
+        "it does not accept your token yet".to_owned(),
+    ))
 }
 
 /// Checks the new Consul servers, and records them in `journal`. Returns the oldest Consul version
@@ -248,11 +260,9 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    // Once Tribune's data has been copied to Consul's servers, they may have joined the gossip
-    // pool. From then on, the migration may continue only with the very servers that received the
-    // data.
-    let is_copied = journal.progress.may_be_in_pool();
-    if is_copied {
+    // Once Consul's servers may have joined the gossip pool, the migration may continue only with
+    // the very servers that received Tribune's data.
+    if journal.progress.may_be_in_pool() {
         let are_right_servers =
             is_known_cluster && can_continue_with(consul, report, journal).await?;
         if !are_right_servers {
@@ -344,7 +354,8 @@ async fn check_settings(
     };
     // Consul's gossip keyring must have only the temporary key from `-prepare`, or be empty if
     // there is no such key.
-    if keys.as_slice() != journal.temporary_key.as_slice() {
+    let expected_keys = journal.temporary_key.as_slice();
+    if keys.as_slice() != expected_keys {
         return Err(Failure::text(
             "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
              them with its file last, and with an empty data directory",
@@ -359,10 +370,10 @@ async fn can_continue_with(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // A prepared query, the marker, shows that Consul's servers have Tribune's data. A repeated
-    // restore deletes the marker, and the command may be killed before it creates a new one. The
-    // migration can still continue if the servers have not joined the gossip pool: no agent has
-    // used them, and Tribune's data is restored once more before they join.
+    // A repeated restore deletes the marker query, and the command may be killed before it creates
+    // a new one. The journal then says that the data was copied, but is not marked. The migration
+    // can still continue if the servers have not joined the gossip pool: no agent has used them,
+    // and Tribune's data is restored once more before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);

@@ -77,6 +77,7 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
             let to_failure = consul::failed_without(cannot, permission);
             Err(to_failure(error))
         }
+        // Only the token's permission is being tested, so other errors do not matter.
         _ => Ok(()),
     }
 }
@@ -162,7 +163,8 @@ impl JoinedServers<'_> {
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
         // We do not know which members were silent. If all client agents could be among them, a
-        // firewall may be blocking the gossip port.
+        // firewall may be blocking the gossip port. Without client agents, one silent member is
+        // enough.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }

@@ -125,8 +125,8 @@ fn certificate_name(agent: &Member) -> Option<String> {
 /// Creates an HTTP client for the agent at `address`. The new client copies the configuration of
 /// the existing client `entry`, except for the ACL token and the password.
 ///
-/// `server_name` is the host name to expect in the agent's TLS certificate. If it is `None`, the
-/// new client expects the same name as `entry` does.
+/// If `entry` expects a fixed host name in TLS certificates, `server_name` replaces that name. If
+/// `entry` has none, or `server_name` is `None`, the setting stays as it is.
 fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Option<Client> {
     let mut config = raw::config(entry).clone();
     config.address = address.to_owned();

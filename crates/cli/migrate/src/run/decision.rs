@@ -4,9 +4,10 @@
 //! The steps are: stop the servers that Consul's quorum does not need, freeze Consul, save its
 //! snapshot, restore that in Tribune, stop Consul's leader, and let Tribune serve.
 //!
-//! Consul is frozen by stopping every server but its leader, which then cannot commit anything.
-//! Each commit needs the leader's log, so its snapshot has every acknowledged write as long as its
-//! log has no entry of a later term, and its commit index has not moved.
+//! Consul is frozen by stopping every server but its leader, which then cannot commit anything. Its
+//! snapshot has every acknowledged write as long as its log has no entry of a later term, and its
+//! commit index has not moved. A snapshot is *verified* once that was checked before the leader's
+//! stop. It is *trusted* if Consul is also known not to have run since.
 
 use std::fmt;
 
@@ -129,6 +130,7 @@ pub(super) enum Step {
 /// A reason to wait: an obstacle that may go away without the operator's help.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
+    /// A probe cannot tell whether this Consul server is running.
     Silent(String),
     NoAnswer,
     NoLeader,
@@ -181,6 +183,7 @@ pub(super) enum Halt {
     NotLastLeader(String),
     #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
     NoSnapshot,
+    /// The snapshot is verified, but not trusted.
     #[error(
         "All of Consul's servers are stopped, and this command cannot tell whether they have run \
          since the snapshot. If none has, add -trust-snapshot. Otherwise start them again"
@@ -222,13 +225,13 @@ pub(super) fn check_undo(
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
-    // Only a server with a leader can confirm that the mode is unchanged. Others may be out of
-    // date.
-    let is_mode_unchanged = |report: &ModeReport| report.has_leader && report.index == mode_index;
     let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
     if stage == Stage::Complete || tribune_has_served {
         return Err(Halt::HasServed);
     }
+    // Once Tribune may have been told to serve, we need proof that its mode is unchanged. Only a
+    // server with a leader can give that, because others may be out of date.
+    let is_mode_unchanged = |report: &ModeReport| report.has_leader && report.index == mode_index;
     if stage == Stage::Switching && !report.is_some_and(is_mode_unchanged) {
         return Err(Halt::MayHaveServed);
     }
@@ -240,7 +243,7 @@ pub(super) fn check_undo(
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
     // The migration begins by making Tribune refuse writes. If that mode has been changed since,
     // Tribune may have accepted writes, even if it refuses them again by now. At `Stage::Idle`, no
-    // migration has begun, so `mode_index` means nothing.
+    // migration is under way, so a change of mode proves nothing and only the current mode counts.
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
         return true;
@@ -318,8 +321,8 @@ fn is_snapshot_outdated(saved: &Saved, progress: &Progress, facts: &Facts) -> bo
     if has_running_follower {
         return true;
     }
-    // A silent leader is no sign of new writes, because this command may have stopped it. No write
-    // can be lost here, since `after_consul_stopped` separately requires a verified snapshot.
+    // A leader that does not answer is no sign of new writes, because this command may have stopped
+    // it. No write can be lost here, since `after_consul_stopped` requires a verified snapshot.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -339,12 +342,13 @@ fn before_freeze(
     // The leader votes too.
     let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
-    // Consul has already lost its quorum. The remaining followers may stop if `raft` comes from the
-    // recorded leader, the only server that is sure to have every committed write.
-    if votes < quorum && progress.is_last_leader(raft) {
+    let has_quorum = votes >= quorum;
+    // Without a quorum, the remaining followers may stop if `raft` comes from the recorded leader,
+    // the only server that is sure to have every committed write.
+    if !has_quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }
-    if votes < quorum || !raft.is_leader {
+    if !has_quorum || !raft.is_leader {
         return Step::Wait(Wait::NoLeader);
     }
     // Writes fail once the followers stop. To keep that outage short, take all other steps first.
@@ -427,8 +431,9 @@ impl Progress {
     /// Returns true if `raft` comes from the recorded Consul leader, and that server still has
     /// every acknowledged write.
     ///
-    /// A log entry from a later term would show another election. A lower commit index would show a
-    /// restart, after which a snapshot could miss committed writes.
+    /// The term of the last log entry is compared, not the server's current term, which rises with
+    /// failed elections too. An entry from a later term would show that an election was won. A
+    /// lower commit index would show a restart, after which a snapshot could miss committed writes.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

@@ -1,10 +1,13 @@
 //! `migrate run` moves a datacenter from Consul's servers to Tribune's. This file has the command
 //! and its `-undo`. `checks` decides whether the move can begin, and `driver` carries it out.
 //!
-//! The journal is a file that saves the move's progress, so that an interrupted command can
-//! continue. It is kept afterwards, because `migrate back` needs to know about the old Consul
-//! servers. A `report` is Tribune's answer about its mode, which is `Serving` once it accepts
-//! writes.
+//! The journal is a file that lets an interrupted command continue. Its `stage` says how far the
+//! move has come, and its `progress` describes Consul's leader and snapshot. It is kept afterwards,
+//! because `migrate back` needs to know about the old Consul servers.
+//!
+//! A `report` is Tribune's answer about its mode, which is `Serving` once it accepts writes.
+//! `report.index` is the index of the last change of mode. The journal's `mode_index` is the value
+//! that it had when the move began, so a difference shows that the mode has changed since.
 
 mod agents;
 mod arrival;
@@ -172,9 +175,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 routes: &routes,
             };
             journal = checks.run(console).await?;
+            // A new move makes the leftovers of an interrupted `migrate back` obsolete.
             crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
+        // Requests to Tribune wait for no operator, so the default for manual steps is not used.
         let is_manual = false;
         let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
         let consul_agent = routes.entry.clone();
@@ -214,6 +219,7 @@ async fn await_agents(
     tribune: &Tribune,
     consul_agent: &Client,
 ) -> Result<(), Failure> {
+    // Read the journal from disk, because `Driver` consumes the caller's copy.
     let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     interruptible(async {
         tribune.await_offer().await?;
@@ -258,29 +264,9 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    // The saved progress in `journal` may already show that Tribune has accepted no writes, which
-    // makes the undo safe. So continue even if Tribune does not answer.
-    let report = tribune.report().await;
-    if let Err(failure) = &report
-        && let Some(message) = &failure.text
-    {
-        console.error(message);
-    }
-    decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
-        .map_err(|halt| Failure::text(halt.to_string()))?;
-    // A Tribune server that has only just found its leader can report an outdated mode. So also try
-    // a consistent read, which Tribune answers only once it accepts writes.
-    if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
-        return Err(Failure::text(Halt::HasServed.to_string()));
-    }
+    refuse_if_tribune_may_have_served(console, &journal, tribune).await?;
     if journal.stage == Stage::Idle {
-        consul::confirm_leader(&routes.entry)
-            .await
-            .map_err(|error| {
-                Failure::text(format!(
-                    "Consul does not confirm a leader: {error}. {NO_JOURNAL}"
-                ))
-            })?;
+        require_working_consul(&routes.entry).await?;
         console.line("There is nothing to undo: no move is under way in this directory.");
         return Ok(());
     }
@@ -295,6 +281,40 @@ async fn undo(
     directory.store(JOURNAL, &journal)?;
     console.line("Consul's servers serve the datacenter again. Tribune stays in standby.");
     Ok(())
+}
+
+/// Fails if Tribune may have accepted writes, which a return to Consul's old data would lose.
+async fn refuse_if_tribune_may_have_served(
+    console: &mut Console,
+    journal: &Journal,
+    tribune: &Tribune,
+) -> Result<(), Failure> {
+    // The journal alone may already show that Tribune has accepted no writes. So continue even if
+    // Tribune does not answer.
+    let report = tribune.report().await;
+    if let Err(failure) = &report
+        && let Some(message) = &failure.text
+    {
+        console.error(message);
+    }
+    decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
+        .map_err(|halt| Failure::text(halt.to_string()))?;
+    // A Tribune server that has only just found its leader can report an outdated mode. So also try
+    // a consistent read, which Tribune answers only once it accepts writes.
+    if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
+        return Err(Failure::text(Halt::HasServed.to_string()));
+    }
+    Ok(())
+}
+
+/// Fails unless Consul has a leader. If it has none although the journal shows no move, the
+/// operator may have named the wrong directory.
+async fn require_working_consul(consul_agent: &Client) -> Result<(), Failure> {
+    consul::confirm_leader(consul_agent).await.map_err(|error| {
+        Failure::text(format!(
+            "Consul does not confirm a leader: {error}. {NO_JOURNAL}"
+        ))
+    })
 }
 
 /// Starts each of the Consul servers in `servers`, either by running the operator's
@@ -312,6 +332,7 @@ async fn start_consul_servers(
     let began = Instant::now();
     let time_max = crate::timeout(flags, starts.is_manual())?;
     let switched_off = flags.list("stopped");
+    // The probe need not know the switched-off servers, because they are skipped whatever it finds.
     let needs_no_start =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {

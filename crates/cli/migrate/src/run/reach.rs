@@ -68,6 +68,15 @@ struct PortTest {
     has_other_source: bool,
 }
 
+/// How much the tests say about one agent's connections to Tribune's servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    Conclusive,
+    /// The agent has connected, but not from its bind address.
+    FromOtherAddress,
+    Untried,
+}
+
 /// Why the ports could not be tested through an agent.
 #[derive(Debug, thiserror::Error)]
 enum TestError {
@@ -132,6 +141,7 @@ impl PortTests {
     /// agent's address, and records the ports that are blocked.
     pub async fn add_own_machine(&mut self, agents: &[Member], new_servers: &Servers) {
         let tests = agents.iter().map(async |agent| {
+            // Skip an agent that binds to all addresses: it has no fixed source address to test.
             let source = self.bind_ip_of(agent)?;
             let blocked = own_machine::blocked_ports(agent, source, new_servers).await?;
             Some((agent.name.clone(), blocked))
@@ -149,7 +159,8 @@ impl PortTests {
         }
     }
 
-    /// Returns the blocked ports and the inconclusive tests, as messages for the operator.
+    /// Returns messages for the operator. A blocked port is something to `change` before the
+    /// migration, while an inconclusive test is only reported as `unchecked`.
     ///
     /// With `is_agent_required`, it is also a problem if no agent could try the ports. The caller
     /// sets that if the operator has named an agent with `-agent-addr`.
@@ -170,36 +181,34 @@ impl PortTests {
                 )));
             }
         }
-        let cause = self.first_failure();
+        let failure_suffix = self.first_failure_suffix();
         let has_any_agent_tried = self.by_agents.values().any(Result::is_ok);
         if is_agent_required && !agents.is_empty() && !has_any_agent_tried {
             findings.push(Finding::change(format!(
-                "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
+                "No client agent could try the ports of the new servers{failure_suffix}. Check \
+                 -agent-addr."
             )));
         }
-        findings.extend(self.inconclusive_findings(agents, &cause));
+        findings.extend(self.inconclusive_findings(agents, &failure_suffix));
         findings
     }
 
-    /// Warns about the agents that have made no test connection to Tribune's servers, or have made
-    /// it from an address other than their bind address. An agent needs no warning if this command
-    /// has itself connected from that agent's address. `cause` names one agent's error, for use in
-    /// the warning, and may be empty.
-    fn inconclusive_findings(&self, agents: &[Member], cause: &str) -> Vec<Finding> {
-        let names = || agents.iter().map(|agent| agent.name.as_str());
-        let not_tested_from_here =
-            || names().filter(|name| !self.by_this_command.contains_key(*name));
+    /// Warns about the agents whose connections to Tribune's servers have no conclusive test.
+    /// `failure_suffix` is appended to the list of untried agents, and may be empty.
+    fn inconclusive_findings(&self, agents: &[Member], failure_suffix: &str) -> Vec<Finding> {
+        let names_with = |wanted: Evidence| {
+            let names = agents.iter().map(|agent| agent.name.as_str());
+            listed(names.filter(|name| self.evidence_for(name) == wanted))
+        };
         let mut findings = Vec::new();
-        let untried = listed(not_tested_from_here().filter(|name| self.test_of(name).is_none()));
+        let untried = names_with(Evidence::Untried);
         if !untried.is_empty() {
             findings.push(Finding::unchecked(format!(
-                "These agents have not tried the server port of the new servers: {untried}{cause}. \
-                 To try one, add -agent-addr=NAME=ADDRESS."
+                "These agents have not tried the server port of the new servers: \
+                 {untried}{failure_suffix}. To try one, add -agent-addr=NAME=ADDRESS."
             )));
         }
-        let has_other_source =
-            |name: &&str| self.test_of(name).is_some_and(|test| test.has_other_source);
-        let with_other_source = listed(not_tested_from_here().filter(has_other_source));
+        let with_other_source = names_with(Evidence::FromOtherAddress);
         if !with_other_source.is_empty() {
             findings.push(Finding::unchecked(format!(
                 "These agents have tried the server port from another address than their \
@@ -210,6 +219,19 @@ impl PortTests {
         findings
     }
 
+    fn evidence_for(&self, agent: &str) -> Evidence {
+        // This command has itself connected from the agent's bind address.
+        if self.by_this_command.contains_key(agent) {
+            return Evidence::Conclusive;
+        }
+        match self.test_of(agent) {
+            None => Evidence::Untried,
+            Some(test) if test.has_other_source => Evidence::FromOtherAddress,
+            Some(_) => Evidence::Conclusive,
+        }
+    }
+
+    /// Returns the agent's own test, or `None` if the agent was not asked or could not make one.
     fn test_of(&self, agent: &str) -> Option<&PortTest> {
         self.by_agents.get(agent)?.as_ref().ok()
     }
@@ -223,7 +245,7 @@ impl PortTests {
 
     /// Names the first agent that could not try the servers' ports, with its error, as a suffix for
     /// a message. Empty if there is no such agent.
-    fn first_failure(&self) -> String {
+    fn first_failure_suffix(&self) -> String {
         for (name, test) in &self.by_agents {
             if let Err(error) = test {
                 return format!(" ({name}: {error})");
