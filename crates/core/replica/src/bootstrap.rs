@@ -140,7 +140,7 @@ impl ClusterDiscovery<'_> {
 
         // Each server with data is a reason not to start a new cluster, but only one reason is
         // reported. Prefer a server of the cluster that this server announces, if it announces one.
-        let wanted = self.id_to_announce();
+        let wanted = self.wanted_id();
         let most_important = self
             .others()
             .filter(|other| is_server_with_data(other))
@@ -181,7 +181,7 @@ impl ClusterDiscovery<'_> {
     /// wrong cluster's leader from adding this server as a member.
     pub fn wanted_cluster(&self) -> WantedCluster {
         WantedCluster {
-            id: self.id_to_announce(),
+            id: self.wanted_id(),
             is_joining: self.is_joining(),
         }
     }
@@ -189,7 +189,7 @@ impl ClusterDiscovery<'_> {
     /// Returns the id of the only cluster that may add this server as a member. `None` lets every
     /// cluster do so, either because there is none to prefer, or because there is no risk that the
     /// wrong cluster adds this server.
-    fn id_to_announce(&self) -> Option<Uuid> {
+    fn wanted_id(&self) -> Option<Uuid> {
         self.preferred_id().filter(|id| self.must_announce(*id))
     }
 
