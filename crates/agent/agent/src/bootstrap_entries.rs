@@ -40,13 +40,15 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
 
         let api = handle.api();
         let has_entries = !entries.is_empty();
-        let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
-        let should_write = has_entries && is_primary;
-        if has_entries && !is_primary {
+        let is_configured_as_primary =
+            api.config.node.primary_datacenter == api.config.node.datacenter;
+        let should_write = has_entries && is_configured_as_primary;
+        if has_entries && !is_configured_as_primary {
             tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
         }
-        // After writing the entries, this future waits forever. The loop therefore repeats only
-        // when the configuration is reloaded.
+        // Only a reload may end the `select!`, so that the entries are written once per
+        // configuration. This future therefore idles after writing. A reload also cancels
+        // unfinished writing.
         let write_then_idle = async {
             write_missing(&server, &api, entries).await;
             std::future::pending().await

@@ -330,15 +330,15 @@ fn spawn_cluster_publisher(
 }
 
 /// Lets Consul's agents connect to the server port, and returns the queue of their connections.
-/// `access` must be the one that guards the port's listener.
+/// `port_access` must be the one that guards the port's listener.
 fn admit_consul_agents(
-    access: &Arc<PortAccess>,
+    port_access: &Arc<PortAccess>,
     parts: &AgentParts,
 ) -> mpsc::Receiver<ConsulConnection> {
-    let connections = access.admit_consul_agents();
+    let connections = port_access.admit_consul_agents();
     let pool = parts.membership.lan.clone();
     let note_uncertified = move |address| pool.refused.note_uncertified(address);
-    access
+    port_access
         .on_uncertified
         .get_or_init(|| Box::new(note_uncertified));
     connections
@@ -405,16 +405,18 @@ fn new_port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess
             keyring
         }
     };
-    let access = PortAccess::new(
+    let port_access = PortAccess::new(
         keyring,
         tls.port.subscribe(),
         pool.watch(),
         &config.node.datacenter,
     );
     if let Some(keys) = parts.membership.wan.keys() {
-        access.wan_keyring.get_or_init(|| keys.keyring.subscribe());
+        port_access
+            .wan_keyring
+            .get_or_init(|| keys.keyring.subscribe());
     }
-    access
+    port_access
 }
 
 /// Converts the reason for which the server stopped itself into the agent's error.

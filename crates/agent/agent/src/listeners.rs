@@ -144,18 +144,8 @@ impl Listeners {
         if has_certificate && tls.is_ok() {
             return tls.ok();
         }
-        if !config.grpc.is_tls_requested {
-            return None;
-        }
-        match tls {
-            Ok(_) => tracing::warn!(
-                "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
-                 tls.grpc.use_auto_cert, then restart"
-            ),
-            Err(error) => tracing::error!(
-                %error,
-                "ports.grpc_tls stays closed: correct tls.grpc, then restart"
-            ),
+        if config.grpc.is_tls_requested {
+            log_grpc_tls_closed(tls.as_ref().err());
         }
         None
     }
@@ -169,7 +159,8 @@ impl Listeners {
         Ok(tls)
     }
 
-    /// Opens one listener. `purpose` names it in messages, such as "HTTP".
+    /// Opens one listener. `purpose` names it in messages, such as "HTTP". If the address is in
+    /// use, binding is retried for a while, unless `purpose` is `GRPC`.
     async fn bind(
         &mut self,
         address: &ListenAddress,
@@ -248,6 +239,21 @@ impl Listeners {
         if let (Some(https), Some(prepared)) = (&self.https, prepared) {
             https.send_replace(prepared);
         }
+    }
+}
+
+/// Logs why the port `ports.grpc_tls` stays closed. `tls_error` is `None` if the TLS settings are
+/// valid, but include no certificate.
+fn log_grpc_tls_closed(tls_error: Option<&Failure>) {
+    match tls_error {
+        None => tracing::warn!(
+            "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
+             tls.grpc.use_auto_cert, then restart"
+        ),
+        Some(error) => tracing::error!(
+            %error,
+            "ports.grpc_tls stays closed: correct tls.grpc, then restart"
+        ),
     }
 }
 

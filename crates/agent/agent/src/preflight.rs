@@ -35,12 +35,7 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
-    // Fail if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
-    // isolate the agent. After replacing a Consul agent, the default label does not depend on that
-    // setting.
-    if !tribune_takeover::has_taken_over(config) {
-        pool_marks::check_label(config)?;
-    }
+    check_gossip_label(config)?;
     check_balancer_ports(config)?;
     check_written_paths(config)?;
     warnings.extend(check_consul_files(config)?);
@@ -68,6 +63,17 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
         Err(TakeoverError::Io(error)) => Ok(vec![format!("data_dir was not checked: {error}")]),
         result => result,
     }
+}
+
+/// Fails if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
+/// isolate the agent.
+fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
+    // If this agent has replaced a Consul agent, its default label does not depend on
+    // `serve_consul_agents`.
+    if !tribune_takeover::has_taken_over(config) {
+        pool_marks::check_label(config)?;
+    }
+    Ok(())
 }
 
 /// Checks that the agent's name, label and tags fit within the limits of the gossip protocol.

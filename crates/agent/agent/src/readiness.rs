@@ -58,9 +58,9 @@ impl StartingAgent {
                     sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
                 } else if own_cluster::joins_others(config) {
-                    // The agent is rejoining the agents that it knew before its restart. It cannot
-                    // answer most requests without a server, so wait briefly for one before
-                    // reporting readiness.
+                    // Without `retry_join`, the agent joins only the agents that it knew before its
+                    // restart. It cannot answer most requests without a server, so wait briefly for
+                    // one before reporting readiness.
                     let _ = tokio::time::timeout(REJOIN_TIME_MAX, agent.server_found()).await;
                 }
                 sync_services(local).await;
@@ -72,9 +72,11 @@ impl StartingAgent {
     /// writes this agent's services to the catalog. Call this after startup, which cannot write
     /// them without a leader.
     pub async fn follow_up(&self, local: &Local) {
-        if let StartingAgent::Server(server) = self
-            && server.await_writable().await.is_err()
-        {
+        let StartingAgent::Server(server) = self else {
+            return;
+        };
+        let lacks_leader = server.await_writable().await.is_err();
+        if lacks_leader {
             await_leader_forever(server).await;
             sync_services(local).await;
         }

@@ -112,7 +112,11 @@ impl Comparison {
         {
             self.saved_parts.push(part);
         }
+        self.put_row(side, row);
+    }
 
+    /// Records the items that `row` contains, each under its name.
+    fn put_row(&mut self, side: Side, row: &Row) {
         // The arms that return early record their rows themselves. The others yield the name under
         // which the row's JSON is recorded below.
         let data_item = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
@@ -175,6 +179,8 @@ impl Comparison {
                 (_, None) => Change::Deleted,
                 _ => Change::Changed,
             };
+            // A restore replaces ordinary data in any case, and an optional part, such as access
+            // control, only if `add` has seen a row of that part in the backup file.
             let is_part_restored =
                 item.part == BackupPart::Data || saved_parts.contains(&item.part);
             Some(Difference {

@@ -40,25 +40,23 @@ pub async fn run(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let mut known_resets = 0;
+    let mut known_counter_resets = 0;
     let mut counting_since_ms = wall_ms();
     let mut last_reported = None;
     let mut next_report_at = Instant::now();
-    let mut missing_tokens = Vec::new();
-    // `missing_tokens` lists the parts of this agent, such as services and checks, that lack a
-    // valid ACL token. Remember when that list was computed and which tokens the agent had then, so
-    // that the loop can recompute it when it is old or a token has changed.
+    let mut parts_without_token = Vec::new();
+    // When the agent last looked for services, checks and other parts that lack a valid ACL token,
+    // and which tokens it had then. It looks again when that result is old or a token has changed.
     let mut last_token_check = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
 
-        // This loop regularly tells the leader which ACL permissions were used on this agent, and
-        // since when the agent has been counting. If the counters have been reset, move that start
-        // time to now.
-        let (resets, used_permission_count) = access.resolver.usage.version();
-        if resets != known_resets {
-            known_resets = resets;
+        // The report says since when the agent has been counting the uses of ACL permissions. If
+        // the counters have been reset, move that start time to now.
+        let (counter_resets, used_permission_count) = access.resolver.usage.version();
+        if counter_resets != known_counter_resets {
+            known_counter_resets = counter_resets;
             counting_since_ms = wall_ms();
         }
 
@@ -69,7 +67,7 @@ pub async fn run(
                 checked_at.elapsed() >= MISSING_INTERVAL || *checked_tokens != tokens
             });
         if is_check_due {
-            missing_tokens = missing_tokens::all(&config, &tokens, &*cluster, &local).await;
+            parts_without_token = missing_tokens::all(&config, &tokens, &*cluster, &local).await;
             last_token_check = Some((Instant::now(), tokens.clone()));
         }
 
@@ -78,18 +76,18 @@ pub async fn run(
         // Raft term, because a new leader has not seen the earlier reports.
         let term = cluster.status().term;
         let current = (
-            resets,
+            counter_resets,
             used_permission_count,
             term,
             tokens,
-            missing_tokens.clone(),
+            parts_without_token.clone(),
         );
         let has_news = last_reported.as_ref() != Some(&current);
         if has_news || Instant::now() >= next_report_at {
             let report = UsageReport {
                 node: config.node.name.as_str().into(),
                 since_ms: counting_since_ms,
-                missing_tokens: missing_tokens.clone(),
+                missing_tokens: parts_without_token.clone(),
                 uses: access.resolver.usage.all(),
             };
             let sent = cluster

@@ -133,7 +133,8 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
     // The command sees the end of its input only after a complete archive. After an error, it is
     // killed before the pipe is closed, so that it cannot accept a truncated archive.
     let (write_end, read_end) = pipe::pipe()?;
-    // Setting this to `None` closes the pipe, once the whole archive has been sent.
+    // `write_end` is set to `None` only once the whole archive has been sent. That closes the pipe,
+    // and later shows that sending was complete.
     let mut write_end = Some(write_end);
     let read_end = read_end.into_blocking_fd()?;
     let mut output = Vec::new();
@@ -157,8 +158,9 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         no_time_limit,
         keep_output,
     );
-    // Sending and running proceed together. If sending succeeds, its branch is disabled, and the
-    // `select!` goes on waiting for the command.
+    // Sending and running proceed together. If sending succeeds, the `select!` goes on waiting for
+    // the command. If sending fails, the `select!` drops `run`, which kills the command.
+    // `write_end` lives outside of both futures, so the pipe closes only after that.
     let status = tokio::select! {
         Err(error) = send => return Err(error),
         status = run => status?,

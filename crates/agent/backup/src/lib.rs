@@ -62,19 +62,19 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
             };
             // The compressor buffers its input, so feed it rows until it produces some output.
             while writer.output().is_empty() {
-                match rows.next().await {
-                    Some(part) => writer.write_all(&part.map_err(io::Error::other)?)?,
-                    None => {
-                        let last_bytes = writer.finish()?;
-                        let next_state = None;
-                        return Ok(Some((last_bytes.into(), next_state)));
-                    }
-                }
+                let Some(part) = rows.next().await else {
+                    let last_bytes = writer.finish()?;
+                    let next_state = None;
+                    return Ok(Some((last_bytes.into(), next_state)));
+                };
+                writer.write_all(&part.map_err(io::Error::other)?)?;
             }
             let compressed = std::mem::take(writer.output());
             let next_state = Some((writer, rows));
             Ok(Some((compressed.into(), next_state)))
         };
+        // Compress on `long_work` instead of the runtime that polls this stream, and get the step's
+        // result back through a channel.
         let (step_sender, step_receiver) = oneshot::channel();
         long_work.spawn(boxed(async move { drop(step_sender.send(compress.await)) }));
         async { step_receiver.await.map_err(io::Error::other)? }

@@ -199,7 +199,8 @@ impl CheckedArchive {
         if self.needs_acl_support {
             // Use a harmless ACL write to test whether all servers run a version that supports
             // ACLs. If one does not, the leader refuses the write, and the restore stops here.
-            propose_with_retries(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+            let acl_probe = Command::Acl(AclCommand::RemoveExpired);
+            propose_with_retries(cluster, options, acl_probe).await?;
         }
         if let Some(level) = self.level {
             await_level(cluster, caller, level).await?;
@@ -233,12 +234,7 @@ impl CheckedArchive {
                 // fails, the leader discards them later by itself.
                 let cancel = Command::Backup(BackupCommand::Cancel { id });
                 let _ = cluster.propose(cancel, options.clone()).await;
-                // Only `BackupCommand::Finish` replaces the cluster's data, and it was never sent.
-                // So the data is unchanged, even if the outcome of an upload is unknown.
-                return Err(match error {
-                    RestoreError::Unknown(reason) => RestoreError::Unchanged(reason),
-                    error => error,
-                });
+                return Err(upload_failure(error));
             }
         };
         let finish = BackupCommand::Finish {
@@ -338,6 +334,16 @@ fn encode_acl_rows(acl: &AclTables) -> Vec<u8> {
         Row::Acl(row.clone()).put(&mut encoded);
     }
     encoded
+}
+
+/// Converts the error of an upload to the error of the whole restore. Only `BackupCommand::Finish`
+/// replaces the cluster's data, and it is not sent after a failed upload. So the data is unchanged,
+/// even if the outcome of the upload is unknown.
+fn upload_failure(error: RestoreError) -> RestoreError {
+    match error {
+        RestoreError::Unknown(reason) => RestoreError::Unchanged(reason),
+        error => error,
+    }
 }
 
 fn is_in_scope(row: &Row, scope: &RestoreScope) -> bool {

@@ -94,8 +94,8 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         // Only an explicit interval of "0s" deletes the cluster's stored backup schedule. A missing
         // `backup` block does not, because it may have been forgotten on this one server. The
         // server then needs the schedule in order to warn about overdue backups while it leads.
-        let is_switched_off = interval_ms == 0;
-        let has_schedule_to_delete = is_switched_off && is_leader_with_schedule(server);
+        let has_zero_interval = interval_ms == 0;
+        let has_schedule_to_delete = has_zero_interval && is_leader_with_schedule(server);
         if !needs_timer(config, has_schedule_to_delete) {
             await_config_or_leader_change(configs, config, &mut leader_changes).await;
             continue;

@@ -108,6 +108,8 @@ impl AutoEncrypt {
                 );
             }
             has_warned = !is_valid;
+            // `renew` has just stored a certificate. If that cannot be parsed, request another at
+            // once.
             let Some(current) = expiry::of_auto_encrypt(&self.own) else {
                 continue;
             };
@@ -191,7 +193,7 @@ impl AutoEncrypt {
         // If this machine's clock is behind, every freshly signed certificate seems to start in the
         // future, however often the agent asks for a new one. So `early` puts such a certificate
         // aside, and `choose` returns it on a later attempt, once it has become valid.
-        let pem = early
+        let chosen_pem = early
             .choose(
                 received_pem,
                 Validity::of(&info),
@@ -199,13 +201,13 @@ impl AutoEncrypt {
                 self.has_valid_certificate(),
             )
             .map_err(|error| NoCertificate::Other(error.to_string()))?;
-        let (certificate, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
+        let (certificate, _) = parse(chosen_pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(certificate));
 
         let Some(file) = self.file() else {
             return Ok(());
         };
-        let saved = spawn_blocking(move || private_file::write(&file, pem.as_bytes())).await;
+        let saved = spawn_blocking(move || private_file::write(&file, chosen_pem.as_bytes())).await;
         if let Err(error) = saved.map_err(io::Error::from).flatten() {
             tracing::warn!(
                 %error,
@@ -296,6 +298,8 @@ async fn await_due(certificate: &CertificateInfo) {
             .unwrap_or_default()
             .saturating_mul(1000)
     };
+    // The wait ends at the renewal time, or at once if the clock is before the start of the
+    // certificate.
     sleep_during(to_ms(certificate.not_before_s)..to_ms(renew_at_s)).await;
 }
 

@@ -49,6 +49,7 @@ pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsedCertificate {
     /// What the certificate is used for, usually the name of a configuration block such as `https`.
+    /// The label also selects how early the expiry warnings start, and which advice they give.
     pub usage: &'static str,
     /// True if the agent trusts this certificate as a CA, false if it presents it to peers.
     pub is_ca: bool,
@@ -82,6 +83,8 @@ impl UsedCertificate {
 pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     let mut certificates = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
     if !config.network.https.is_empty() {
+        // The HTTPS listener uses its CAs only to verify clients, so their expiry matters only with
+        // `verify_incoming`.
         let https = of_block("https", &(&config.https).into());
         certificates.extend(
             https

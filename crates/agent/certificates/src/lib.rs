@@ -141,6 +141,8 @@ impl AgentTls {
                 "ca_file and ca_path contain no certificate in PEM form (BEGIN CERTIFICATE)";
             return Err(format!("TLS for internal_rpc: {reason}").into());
         }
+        // `auto_encrypt` has two sides: a client agent gets its certificate from the servers, and a
+        // server signs such certificates. `has_auto_encrypt` covers both.
         let signs_certificates = config.role.server && security.signs_certificates;
         Ok(PortTls::new(PortTlsSettings {
             provider: provider.into(),
@@ -173,6 +175,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
         }
     }
 
+    // Only one warning is returned. The one about TLS between agents comes first if the agent
+    // requires that TLS. Otherwise the one about HTTPS does.
     if config.rpc_tls.is_required(config.role.server) {
         let rpc_warning = try_required_rpc_tls(&tls, config)?;
         Ok(rpc_warning.or(https_warning))

@@ -130,6 +130,7 @@ impl Settings {
     }
 
     fn value_or_default(&self, key: &str) -> Option<Json> {
+        // A value of the wrong type is stored as null, and the default is used in its place.
         if let Some(value) = self.values.get(key)
             && !value.is_null()
         {
@@ -170,7 +171,8 @@ impl Settings {
             {
                 self.set_from(implied, true.into(), origin.clone());
             }
-            if self.values.get(new_key) == Some(&value) {
+            let has_same_value = self.values.get(new_key) == Some(&value);
+            if has_same_value {
                 continue;
             }
             warnings.push(format!(

@@ -107,10 +107,8 @@ impl GrpcConfig {
         // A server may open the gRPC TLS port by default. An operator who requires client
         // certificates for HTTPS would not expect that port to accept clients without one, so it
         // inherits the requirement unless it is configured itself.
-        if https.verify_incoming
-            && !is_tls_requested
-            && !settings.is_set("tls.grpc.verify_incoming")
-        {
+        let is_grpc_configured = is_tls_requested || settings.is_set("tls.grpc.verify_incoming");
+        if https.verify_incoming && !is_grpc_configured {
             tls.verify_incoming = true;
             tls.ca_file = https.ca_file.clone();
             tls.ca_path = https.ca_path.clone();
@@ -154,6 +152,9 @@ impl RpcTls {
 
 /// Returns the key that supplies a setting of TLS between agents: the one in `tls.internal_rpc`,
 /// unless only the one in `tls.defaults` is set.
+///
+/// Unlike `listener_key`, this asks whether a key is set and ignores its value, and it chooses
+/// `tls.internal_rpc` if neither key is set.
 pub fn rpc_key(settings: &Settings, name: &str) -> String {
     let block_key = format!("tls.internal_rpc.{name}");
     let default_key = format!("tls.defaults.{name}");

@@ -185,8 +185,9 @@ async fn decode_and_run(
 ) -> Result<Reply, RpcError> {
     let Work { reply, items_bytes } = (method.handler)(context.clone(), arguments)?;
     let is_blocking = context.options.min_query_index > 0;
+    let url_budget = &context.home.budgets.targets;
     let (budget, bytes_free) = if is_blocking {
-        (&context.home.budgets.targets, WAITING_BYTES_FREE)
+        (url_budget, WAITING_BYTES_FREE)
     } else {
         (&context.home.budgets.bodies, BODY_BYTES_FREE)
     };
@@ -228,11 +229,12 @@ async fn run_blocking(
     arguments: &Bytes,
 ) -> Result<Reply, RpcError> {
     let mut serving = context.home.membership.lan.answers_consul_agents();
+    // An arm that does not return leads to the stale read after the `select!`.
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
             // This cluster has no leader, and Consul's servers may have replaced it during a
-            // migration. Fall through to the stale read below.
+            // migration.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },

@@ -100,8 +100,10 @@ impl ReloadableProber {
         Ok(prober)
     }
 
-    /// Runs all later health checks with `prepared`, the result of `ReloadableProber::prepare`. If
-    /// that is `None`, nothing changes.
+    /// Runs all later health checks with `prepared`, the result of `ReloadableProber::prepare`.
+    ///
+    /// If `prepared` is `None`, the current runner stays. So a reload can change the certificates
+    /// for checks, but going back to the default runner takes a restart.
     pub fn replace(&self, prepared: Option<SocketProber>) {
         if let Some(prober) = prepared {
             self.0.store(Arc::new(prober));

@@ -62,6 +62,8 @@ impl FileSyncs {
         for (settings, task) in std::mem::take(&mut self.running) {
             task.abort();
             let _ = task.await;
+            // The status of a `sync` block is stored under its destination alone. Remove it also if
+            // only the prefix has changed, because the status then describes other keys.
             let is_still_configured = blocks.iter().any(|new| {
                 new.destination() == settings.destination() && new.prefix == settings.prefix
             });
@@ -100,7 +102,8 @@ impl FileSyncs {
 
         let run = self.ending.clone().run_until_cancelled_owned(async move {
             loop {
-                if block.update().await {
+                let has_news_to_log = block.update().await;
+                if has_news_to_log {
                     log(&block);
                 }
                 if let Some(reports) = &reports {

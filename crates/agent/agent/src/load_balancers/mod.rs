@@ -259,6 +259,8 @@ impl LoadBalancers {
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
+            // A balancer whose change has failed keeps running, and is recorded with the new setup
+            // too. Only a balancer that has failed to start is left out.
             if let Some(balancer) = balancer {
                 self.running.push(Running { setup, balancer });
             }

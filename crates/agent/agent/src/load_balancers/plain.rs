@@ -44,7 +44,10 @@ pub(super) struct Ready {
 }
 
 impl Ready {
-    /// Prepares the settings. `own_place` contains the node name, region and zone of this machine.
+    /// Prepares the settings, and already starts the task that keeps the service instances up to
+    /// date. Dropping the result aborts that task.
+    ///
+    /// `own_place` contains the node name, region and zone of this machine.
     ///
     /// # Errors
     /// If a certificate cannot be used.
@@ -145,6 +148,8 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
         };
         let verifies = !settings.instance_skip_verify;
         let (mut config, read_error) = Credentials::load(&files)?.client_config(verifies);
+        // `client_config` returns TLS settings together with a read error. A load balancer treats
+        // that error as fatal.
         if let Some(error) = read_error {
             return Err(error.into());
         }

@@ -139,11 +139,15 @@ impl Connections {
             .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
             .max_pending_accept_reset_streams(STREAMS_PER_CONNECTION_MAX as usize)
             .handshake(PacedFrames::of_client(socket, PREFACE));
-        let mut connection = timeout(IDLE_TIME_MAX, handshake).await.ok()?.ok()?;
+        let Ok(Ok(mut connection)) = timeout(IDLE_TIME_MAX, handshake).await else {
+            // The handshake has timed out or failed.
+            return None;
+        };
         let mut ping_failure = Box::pin(self.ping(connection.ping_pong()?));
         let mut stream_tasks = JoinSet::new();
         let mut idle_since = Instant::now();
-        // h2 keeps memory for the highest number of streams that were ever open at once.
+        // h2 keeps memory for the highest number of streams that were ever open at once. That
+        // memory is reserved as `Holder::Proxy`, which is refused last when the budget runs low.
         let mut peak_streams = 0;
         let mut stream_memory = memory::reserve(Holder::Proxy, 0).ok()?;
         loop {

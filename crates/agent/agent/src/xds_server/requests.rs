@@ -102,10 +102,9 @@ impl Requests {
     /// This only updates a counter. The memory is reserved from the budget later, when
     /// `count_session` is called or more bytes arrive.
     pub fn count_names(&mut self, names: &[String]) {
-        self.client_bytes += names
-            .iter()
-            .map(|name| 2 * size_of::<String>() + name.len())
-            .sum::<usize>();
+        let overhead_per_name = 2 * size_of::<String>();
+        let text_bytes: usize = names.iter().map(String::len).sum();
+        self.client_bytes += names.len() * overhead_per_name + text_bytes;
     }
 
     /// Reserves the memory that `session`, the xDS protocol state of this stream, currently uses.

@@ -24,8 +24,8 @@ pub(super) const TIMES: &[&str] = &[
     "RotatedOutAt",
 ];
 
-/// A request to write one configuration entry. Consul's archives also store each entry as a request
-/// of this type, without a check-and-set condition.
+/// A request to write or delete one configuration entry. Consul's archives also store each entry as
+/// a request of this type, without a check-and-set condition.
 pub struct EntryRequest {
     /// The decoded entry, without the fields that Tribune does not know.
     pub entry: Entry,

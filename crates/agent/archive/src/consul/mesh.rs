@@ -411,8 +411,10 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
 /// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
     // The export writes the settings `PrivateKey` and `RootCert`. List those that did not come from
-    // the operator, so that an import can remove them again. An operator's `PrivateKey` is listed
-    // too, unless the operator has also set `RootCert`.
+    // the operator, so that an import can remove them again.
+    //
+    // An operator's `PrivateKey` without a `RootCert` is listed too. The export overwrites it with
+    // the root's key below, and marks both settings with `EXPORTED_ROOT`.
     let has_root_cert = is_set(&configured, "RootCert");
     let is_from_operator = |name: &str| is_set(&configured, name) && has_root_cert;
     let added_by_tribune = ROOT_SETTINGS

@@ -127,10 +127,11 @@ pub(super) async fn finish(
     }
     let has_all_claims = userinfo_failure.is_none();
     let mapped_claims = Claims::mapped(method, &claims, has_all_claims)?;
+    let lacks_mapped_claim = !mapped_claims.unknown.is_empty();
     // A failed userinfo request is logged only if a mapped claim is missing. AD FS and Entra ID
     // routinely refuse it, if the access token was issued for the application itself.
     if let Some((endpoint, error)) = userinfo_failure
-        && !mapped_claims.unknown.is_empty()
+        && lacks_mapped_claim
     {
         endpoint.report(error);
     }
@@ -223,7 +224,8 @@ async fn redeem_code(
 
     let supported = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let prefers_basic = supported.is_empty() || supported.contains(&"client_secret_basic".into());
-    // Do not retry after `invalid_grant`, which means that the authorization code itself is bad.
+    // Status 200 can be a refusal too, because some providers report an error only in the body. Do
+    // not retry after `invalid_grant`, which means that the authorization code itself is bad.
     let tokens = match send(prefers_basic).await {
         Err(FetchError::Refused { status, code })
             if matches!(status.as_u16(), 200 | 400 | 401 | 403)

@@ -61,10 +61,9 @@ impl SharedFiles {
             if name != "default" {
                 log.ignore(variable, SettingsError::NoProfile(name.to_owned()));
             }
-            // The environment variable `variable` names a profile that does not exist. If it is
-            // `AWS_PROFILE`, the user has asked for that profile and no other, so return an empty
-            // one. Some AWS tools ignore the other variable, `AWS_DEFAULT_PROFILE`, so in its case
-            // use the profile `default`, as they would.
+            // `AWS_PROFILE` asks for that profile and no other, so a missing profile counts as
+            // empty. Some AWS tools ignore `AWS_DEFAULT_PROFILE`, so if its profile is missing, use
+            // the profile `default`, as they would.
             if variable == "AWS_PROFILE" {
                 return Profile::default();
             }
@@ -76,6 +75,8 @@ impl SharedFiles {
     fn add(&mut self, text: &str) {
         // Settings before the first section go into a profile that is thrown away.
         let mut profile = &mut Profile::default();
+        // A key without a value opens a group. The keys that are indented further below it are
+        // stored as `group.key`.
         let mut group: Option<Group> = None;
         // A file that was concatenated from several files can have a byte-order mark on any line.
         for whole_line in text.lines().map(|line| line.trim_start_matches('\u{feff}')) {

@@ -17,10 +17,12 @@ type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 /// Returns the addresses whose property matches `values` if `includes` is true, and the addresses
 /// whose property does not match if it is false.
 ///
-/// `values` may list several values, separated by `|`. For the property `flags`, an address matches
-/// if it has all of them. For `network` and `rfc` (the ranges that an RFC such as 1918 reserves),
-/// each value filters the whole list, and the results are concatenated. An address may then appear
-/// twice.
+/// `values` may list several values, as in `a|b`. How they combine depends on the property:
+/// - `flags`: an address matches if it has all of the flags.
+/// - `type`: `include` keeps an address that has any of the types, and `exclude` drops one that has
+///   all of them.
+/// - `network` and `rfc` (the ranges that an RFC such as 1918 reserves): each value filters the
+///   whole list, and the results are concatenated. An address may then appear twice.
 ///
 /// # Errors
 /// If the property or one of the values is unknown.
@@ -45,10 +47,9 @@ pub fn select(
         "rfc" => values.split('|').map(rfc_test).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
-    // For the properties `network` and `rfc`, a value such as `a|b` has been split into one test
-    // for `a` and one for `b`. Each test filters the full list of addresses, and the results are
-    // concatenated. So `include` returns the matches of `a` before those of `b`, and `exclude`
-    // drops an address only if it matches both.
+    // Only `network` and `rfc` have one test per value. Each test filters all addresses, so for
+    // `a|b`, `include` returns the matches of `a` before those of `b`, and `exclude` drops an
+    // address only if it matches both.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));
@@ -187,5 +188,6 @@ fn network_test(value: &str) -> Result<Test, AddressError> {
 /// number `value` reserves.
 fn rfc_test(value: &str) -> Result<Test, AddressError> {
     let ranges = blocks::of_rfc(value)?;
-    Ok(Box::new(move |entry| blocks::contain(ranges, entry)))
+    let is_in_any_range = move |entry: &InterfaceAddress| blocks::contain(ranges, entry);
+    Ok(Box::new(is_in_any_range))
 }

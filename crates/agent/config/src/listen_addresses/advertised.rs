@@ -29,20 +29,16 @@ pub(super) fn by_family(
         );
         let main_lan = in_family(lan, is_ipv6);
         let main_wan = in_family(wan, is_ipv6);
-        // The WAN address for this IP family (IPv4 or IPv6) is the first of these that exists:
-        // 1. the WAN setting for the family, such as `advertise_addr_wan_ipv4`,
-        // 2. the agent's main WAN address, if it differs from the main LAN address
-        //    (`separate_wan`),
-        // 3. the LAN setting for the family, such as `advertise_addr_ipv4`,
-        // 4. the agent's main WAN address.
-        //
-        // The main WAN address counts only if it belongs to this family.
+        let lan_address = lan_setting.or(main_lan);
+        // A main WAN address that equals the main LAN address is no choice of its own, so the
+        // family's LAN setting takes precedence over it.
         let separate_wan = main_wan.filter(|wan| *wan != lan);
+        let wan_address = wan_setting.or(separate_wan).or(lan_setting).or(main_wan);
 
-        if let Some(address) = lan_setting.or(main_lan) {
+        if let Some(address) = lan_address {
             tagged.insert(format!("lan_{family}"), address);
         }
-        if let Some(address) = wan_setting.or(separate_wan).or(lan_setting).or(main_wan) {
+        if let Some(address) = wan_address {
             tagged.insert(format!("wan_{family}"), address);
         }
     }
@@ -103,6 +99,8 @@ pub(super) fn closed_port_warnings(
         let Some(listener) = closed else {
             continue;
         };
+        // A wildcard listener is unreachable only if an IPv6 address is advertised on a machine
+        // that has none.
         let remedy = if listener.ip().is_unspecified() {
             "this machine has no IPv6 address".to_owned()
         } else {

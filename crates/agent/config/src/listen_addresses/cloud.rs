@@ -220,6 +220,7 @@ impl CloudJoin {
         self.value(key).is_some()
     }
 
+    /// Whether the entry gives each of `keys` a value that is not empty.
     fn has_all(&self, keys: &[&str]) -> bool {
         keys.iter().all(|key| self.has(key))
     }
@@ -364,14 +365,7 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
             .trim_start()
             .strip_prefix('=')
             .ok_or(CloudJoinError::NotAPair(position))?;
-        // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is
-        // `a= b=c`, where another pair follows and the value of `a` is empty. With a space before
-        // `=` too, as in `a = b=c`, the next word is always the value.
-        let value_start = if has_space_before_equals || !starts_with_key(after_equals) {
-            after_equals.trim_start()
-        } else {
-            after_equals
-        };
+        let value_start = start_of_value(after_equals, has_space_before_equals);
         let (value, after_value) =
             split_value(value_start).ok_or(CloudJoinError::OpenQuote(position))?;
         let is_repeated = pairs.insert(key, value).is_some();
@@ -381,6 +375,20 @@ fn parse_pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> 
         rest = after_value.trim_start();
     }
     Ok(pairs)
+}
+
+/// Returns the text from where the value of a `key=value` pair starts. Spaces after `=` are
+/// skipped, unless they separate an empty value from the next pair:
+///
+/// - `a= b` gives `a` the value `b`.
+/// - `a= b=c` leaves `a` empty, and `b=c` is the next pair.
+/// - `a = b=c`, with a space before `=` too, gives `a` the value `b=c`.
+fn start_of_value(after_equals: &str, has_space_before_equals: bool) -> &str {
+    if has_space_before_equals || !starts_with_key(after_equals) {
+        after_equals.trim_start()
+    } else {
+        after_equals
+    }
 }
 
 fn starts_with_key(text: &str) -> bool {

@@ -238,10 +238,13 @@ impl<'a> Reader<'a> {
 
     /// Expands the templates in `text`, and splits the result into addresses. If a template is
     /// invalid, this records an error and returns `None`.
+    ///
+    /// If only a part of `text` finds no address, this records a warning. Reporting a completely
+    /// empty result is left to the caller.
     fn try_expand(&mut self, key: &str, text: &str) -> Option<Vec<String>> {
         let Expanded {
             text: expanded,
-            lacks_word,
+            lacks_word: has_part_without_address,
         } = match address_templates::expand(text, &self.addresses) {
             Ok(expanded) => expanded,
             Err(reason) => {
@@ -251,7 +254,7 @@ impl<'a> Reader<'a> {
             }
         };
         let words: Vec<String> = expanded.split_whitespace().map(str::to_owned).collect();
-        if lacks_word && !words.is_empty() {
+        if has_part_without_address && !words.is_empty() {
             let what = format!("{key}: a part of");
             self.findings.warn(address_templates::finds_nothing(
                 &what,

@@ -63,12 +63,12 @@ fn nearest(unknown: &str) -> Option<&'static str> {
         let is_in_other_block = block(unknown) != block(row.key);
         let is_deprecated = row.alias_of.is_some();
         (
-            row_difference(unknown, row),
+            score_setting(unknown, row),
             is_in_other_block,
             is_deprecated,
         )
     })?;
-    if row_difference(unknown, row) > DIFFERENCE_MAX {
+    if score_setting(unknown, row) > DIFFERENCE_MAX {
         return None;
     }
     Some(row.alias_of.unwrap_or(row.key))
@@ -76,7 +76,7 @@ fn nearest(unknown: &str) -> Option<&'static str> {
 
 /// Scores how much the name `unknown` differs from the known setting that `row` describes. Both the
 /// setting's key and its command-line flag are compared, and the closer one counts.
-fn row_difference(unknown: &str, row: &Row) -> usize {
+fn score_setting(unknown: &str, row: &Row) -> usize {
     let from_flag = row
         .flag
         .map_or(usize::MAX, |flag| difference(unknown, flag));
@@ -112,14 +112,15 @@ fn difference(unknown: &str, key: &str) -> usize {
 /// as a missing word.
 fn average_word_difference(unknown_words: &[&str], key_words: &[&str]) -> usize {
     const EXTRA_WEIGHT: usize = 2;
-    let extra = unmatched_difference(unknown_words, key_words);
-    let missing = unmatched_difference(key_words, unknown_words);
+    let extra = sum_of_closest_matches(unknown_words, key_words);
+    let missing = sum_of_closest_matches(key_words, unknown_words);
+    // For a weighted average, the words are counted with the same weights as their differences.
     let total_weight = (EXTRA_WEIGHT * unknown_words.len() + key_words.len()).max(1);
     (EXTRA_WEIGHT * extra + missing) / total_weight
 }
 
 /// Sums up how much each of `words` differs from its closest match among `others`.
-fn unmatched_difference(words: &[&str], others: &[&str]) -> usize {
+fn sum_of_closest_matches(words: &[&str], others: &[&str]) -> usize {
     let mut sum = 0;
     for word in words {
         let closest = others

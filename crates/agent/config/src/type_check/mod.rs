@@ -127,12 +127,15 @@ impl Reader<'_> {
 
         let complaints_before = self.complaints.count();
         let mut converted = self.convert(row.kind, path, value);
-        if self.complaints.count() != complaints_before {
+        let is_invalid = self.complaints.count() != complaints_before;
+        if is_invalid {
             // Store an invalid value as null, so that later validation does not report the same
             // mistake again.
             converted = None;
         }
 
+        // A map is stored twice: entry by entry to detect repeated names, and below as a whole to
+        // record where it was set.
         if row.kind == KeyType::Map && converted.is_some() {
             self.set_map_entries(row, path, value);
         }

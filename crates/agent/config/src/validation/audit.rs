@@ -67,8 +67,9 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
                 findings.rule(format!("audit.sink {name:?}: another sink has its path"));
             }
             Ok(sink) => sinks.push(sink),
-            // The default path needs `data_dir`, which another file or a flag may still set. If
-            // none does, the missing `data_dir` is reported as an error of its own.
+            // Outside dev mode, a sink lacks a path only if `data_dir` is not set. Another file or
+            // a flag may still set it. If none does, the missing `data_dir` is reported as an error
+            // of its own.
             Err(SinkError::NoPath) if !settings.is_dev() => {}
             Err(error) => findings.rule(format!("audit.sink {name:?}: {error}")),
         }
@@ -108,6 +109,8 @@ fn read_sink(block: &Json, default_path: Option<PathBuf>) -> Result<AuditSink, S
     // In JSON, a block may be a list of one object.
     let keys = block.get(0).unwrap_or(block).as_object();
     for (key, value) in keys.ok_or(SinkError::NotABlock)? {
+        // Values are compared and parsed as text, so that a number may be written with or without
+        // quotes. `path` and `mode` must be real strings, and also check `value`.
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);

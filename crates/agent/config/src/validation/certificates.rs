@@ -87,6 +87,8 @@ pub(super) fn between_agents(
         }
     }
 
+    // Building the TLS provider checks the cipher suites and curves, and that `cert_file` and
+    // `key_file` are set together.
     let rpc = &config.rpc_tls;
     if rpc.is_required(config.role.server)
         && let Err(error) = tls::provider(&rpc.files, "internal_rpc")
@@ -106,8 +108,8 @@ fn describe_missing_files(config: &RuntimeConfig, settings: &Settings) -> Option
     let outgoing = rpc_key(settings, "verify_outgoing");
     let hostname = rpc_key(settings, "verify_server_hostname");
 
-    // Each entry is a setting, the files that it requires, and whether this agent lacks those
-    // files.
+    // Each row has a boolean setting, the files that it requires when it is on, and whether this
+    // agent lacks those files. Whether the setting is on is tested after the table.
     let ca = "ca_file or ca_path";
     let certificate = "cert_file and key_file";
     let server_lacks_certificate = is_server && !has_certificate;

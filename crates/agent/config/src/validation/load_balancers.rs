@@ -122,6 +122,8 @@ fn parse_basic_settings(
 pub(crate) fn to_json(block: &Value) -> Json {
     let plain = block.to_json();
     let with_blocks = block.to_json_with_blocks();
+    // The two conversions differ for a repeated key, so a front-door setting may be recognisable in
+    // only one of them.
     let is_front_door =
         front_door::Settings::is_used_by(&plain) || front_door::Settings::is_used_by(&with_blocks);
     if is_front_door { with_blocks } else { plain }

@@ -297,11 +297,13 @@ fn check_https(config: &RuntimeConfig, findings: &mut Findings) {
     }
 }
 
-/// Reports the configured services and checks that the agent would refuse to register.
+/// Reports the configured services and checks that the agent would refuse to register. `config` is
+/// mutable only so that `validate` can try them again with script checks enabled.
 fn check_services_and_checks(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
-    // `is_local` is true if the agent itself loads the configuration, and false for the `validate`
-    // command, which may check one that is meant for another machine.
-    if host.is_local {
+    // The agent loads its own configuration, whereas the `validate` command may check one that is
+    // meant for another machine.
+    let is_loaded_by_agent = host.is_local;
+    if is_loaded_by_agent {
         check_services_for_agent(config, findings);
     } else {
         check_services_for_validate(config, findings);

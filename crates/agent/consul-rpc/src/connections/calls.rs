@@ -147,8 +147,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 
         // A broken stream or an oversized header gets no error reply, because a reply can only be
         // built from the call's header.
-        let header_within_limit = self.reader.value(HEADER_BYTES_MAX).await?;
-        let header_bytes = header_within_limit.map_err(invalid)?;
+        let header_or_too_large = self.reader.value(HEADER_BYTES_MAX).await?;
+        let header_bytes = header_or_too_large.map_err(invalid)?;
         let header: Header = msgpack::decode(&header_bytes).map_err(invalid)?;
 
         let bytes_max = arguments_bytes_max(peer);
@@ -328,11 +328,13 @@ async fn write_with_credit(
 ) -> io::Result<()> {
     while !bytes.is_empty() {
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
-        let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
+        let mut permits_for_first_poll = Some(credit.acquire_many(count).await.map_err(invalid)?);
+        // Each attempt writes only in its first poll. If the stream has no room then, the attempt
+        // releases its permits and waits until the stream wakes it.
         let attempt = poll_fn(|context| {
             // An earlier poll found the stream's flow-control window full, and released the
             // permits. Report 0 bytes written, so that the loop acquires new permits.
-            let Some(mut permits) = unused_permits.take() else {
+            let Some(mut permits) = permits_for_first_poll.take() else {
                 return Poll::Ready(Ok(0));
             };
             // If the stream's flow-control window is full, `ready!` returns early and drops

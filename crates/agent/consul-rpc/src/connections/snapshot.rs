@@ -47,17 +47,19 @@ struct SnapshotResponse {
     meta: QueryMeta,
 }
 
+/// The size limit of a snapshot request: as much as can be read without charging a memory budget.
+/// That is enough, because an archive is sent separately.
+const REQUEST_BYTES_MAX: usize = BODY_BYTES_FREE;
+
 pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
     let (input, mut writer) = tokio::io::split(stream);
     let budget = port.handle.api().budgets.bodies.clone();
     let mut reader = MessageReader::new(input, budget, peer.address);
-    // Read the snapshot request. It is small, because an archive is sent separately, so
-    // `BODY_BYTES_FREE` is enough as a size limit. `value` returns a nested `Result`, and `?`
-    // handles only I/O errors. If the request is too large, `request` is an `Err`, which is sent to
-    // the agent below.
-    let request = reader.value(BODY_BYTES_FREE).await?;
+    // `?` handles only I/O errors. If the request is too large, `answer` fails with that error,
+    // which is then sent to the agent.
+    let request_or_too_large = reader.value(REQUEST_BYTES_MAX).await?;
 
-    let (header, archive) = match answer(&port, peer, request, &mut reader).await {
+    let (header, archive) = match answer(&port, peer, request_or_too_large, &mut reader).await {
         Ok(response) => (
             SnapshotResponse {
                 error: String::new(),

@@ -68,13 +68,14 @@ struct TokenReply<'a> {
 /// Replies with the requested token, or without one if it does not exist.
 pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, RpcError> {
     let datacenter = &context.api.config.node.datacenter;
+    // A Consul agent sets `allow_stale` when it fetches a token to enforce ACLs itself. A call
+    // without that option is taken to come from a user of `/v1/acl/token/self`, who must see the
+    // token as it is stored.
+    let is_for_agent = context.options.allow_stale;
     let (token, meta) = match name.kind {
         IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
         IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
-            // A Consul agent sets `allow_stale` when it fetches a token to enforce ACLs itself. A
-            // call without that option is taken to come from a user of `/v1/acl/token/self`, who
-            // must see the token as it is stored.
-            Some((row, meta)) if context.options.allow_stale => {
+            Some((row, meta)) if is_for_agent => {
                 (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
             Some((row, meta)) => (Some(in_api_form(&row)?), meta),
@@ -220,8 +221,9 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
         return Err(RpcError::Denied);
     }
 
+    let stored_ids = ids;
     let mut linked_policies = linked_ids(&token, AclKind::Policy).collect_set();
-    if !ids.is_empty() {
+    if !stored_ids.is_empty() {
         let role_ids: Vec<_> = linked_ids(&token, AclKind::Role).collect();
         for id in role_ids {
             if let Some(role) = stored_row(&context, AclKind::Role, id).await? {
@@ -229,7 +231,7 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
             }
         }
     }
-    let mut rows = read_linked_rows(&context, AclKind::Policy, ids, linked_policies).await?;
+    let mut rows = read_linked_rows(&context, AclKind::Policy, stored_ids, linked_policies).await?;
 
     let encode = async move {
         rows.extend(
@@ -262,8 +264,8 @@ fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
 /// Looks up the caller's ACL token, for a call that asks for roles or policies. `ids` are the
 /// requested ids, and are only checked against `IDS_MAX`.
 ///
-/// The token is looked up in this server's own datacenter, even if the call is addressed to another
-/// one, because a local token exists only here.
+/// The token is looked up in this server's own datacenter (`context.home`), even if the call is
+/// addressed to another one (`context.api`), because a local token exists only here.
 async fn caller_token(
     context: &Context,
     ids: &BTreeSet<String>,

@@ -71,8 +71,9 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
 }
 
 async fn deregister(context: Context, request: CatalogDeregistration) -> Result<Reply, RpcError> {
-    // An agent's anti-entropy sync removes only services and checks. A request that removes a whole
-    // node must therefore come from a user.
+    // Unlike a registration, this request has no node id, so an agent's anti-entropy sync is
+    // recognised by the node name. That sync removes only services and checks, so a request that
+    // removes a whole node must come from a user.
     let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
     let is_anti_entropy = !removes_node && calling_member(&context, &request.node).is_some();
     let (audit, options) = if is_anti_entropy {
@@ -228,6 +229,7 @@ async fn services_of_node(context: Context, request: CatalogRequest) -> Result<R
     let wanted = query::node(request.node_name()?);
     let is_old_agent = request.is_from_old_agent();
     let Some(found) = request.read(&context, wanted, &NODE_SERVICE).await? else {
+        // The call asks for the data of a cluster peer. Tribune has none, so the reply is empty.
         return without_rows(&context).await;
     };
     let is_filtered = !context.options.filter.is_empty();

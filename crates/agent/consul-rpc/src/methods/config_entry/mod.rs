@@ -63,6 +63,7 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
     let only_variant = "";
     let kind_and_entry = context.shared_fields(&rows, only_variant, encode).await?;
     let meta = msgpack::encode(&context.meta(rows.shared()))?;
+    // The reply is one MessagePack string that holds the kind, then the entry, then the metadata.
     Reply::of(&RawBytes(&[kind_and_entry, meta].concat()))
 }
 
@@ -97,6 +98,8 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
     msgpack::append(&mut count_and_kind, &count)?;
     msgpack::append(&mut count_and_kind, &kind)?;
     let meta = context.meta(rows.shared());
+    // The reply is one MessagePack string that holds the count, then the kind, then one struct into
+    // which `with_encoded` merges the entries and the metadata.
     Reply::with_encoded(meta, &fields)?.packed(&count_and_kind)
 }
 

@@ -62,8 +62,10 @@ pub(in crate::methods) struct IssuedCertificate {
 /// Signs the certificate of a service, or renews the certificate of the calling agent.
 pub(super) async fn sign(context: Context, arguments: SignArguments) -> Result<Reply, RpcError> {
     let (uri, names) = parse_request(&context, &arguments.signing_request)?;
+    // `ServiceIdentity::parse` accepts and ignores any namespace, so that is checked separately.
+    let is_in_default_namespace = uri.contains("/ns/default/dc/");
     let issued = match ServiceIdentity::parse(&uri) {
-        Some(identity) if uri.contains("/ns/default/dc/") => {
+        Some(identity) if is_in_default_namespace => {
             sign_for_service(&context, identity, names).await?
         }
         _ => sign_for_agent(&context, &uri, names).await?,

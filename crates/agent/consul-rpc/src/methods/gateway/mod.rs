@@ -54,19 +54,20 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     let all_entries = || query::entries(entries_of_all_kinds());
     let mut non_blocking = context.read_options();
     non_blocking.read.wait = None;
-    let mut options = context.read_options();
+    let mut catalog_options = context.read_options();
 
     // Only a gateway with a wildcard depends on the catalog. For any other gateway, a blocking call
     // waits for changes of the configuration entries alone.
-    let uses_wildcard = has_wildcard(
+    let had_wildcard_at_start = has_wildcard(
         &context.api.read(all_entries(), &non_blocking).await?,
         &gateway,
     );
-    if !uses_wildcard {
+    if !had_wildcard_at_start {
         let entries = context.read(all_entries()).await?;
         // The gateway's entry may have gained a wildcard while the read above waited, so check
         // again before replying without the catalog.
-        if !has_wildcard(&entries, &gateway) {
+        let has_gained_wildcard = has_wildcard(&entries, &gateway);
+        if !has_gained_wildcard {
             let permissions = context.permissions().await?;
             let cache_key = format!("{gateway:?} {:?}", permissions.id());
             let encode = move |entries: &Vec<Arc<EntryRow>>| {
@@ -79,9 +80,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
         // While the call waited, the gateway's configuration entry gained the wildcard service `*`,
         // so the reply needs the catalog too. Read the catalog without blocking, because the caller
         // must learn of the changed entry now.
-        options = non_blocking;
+        catalog_options = non_blocking;
     }
-    reply_with_catalog(&context, &options, gateway, encode_links).await
+    reply_with_catalog(&context, &catalog_options, gateway, encode_links).await
 }
 
 fn entries_of_all_kinds() -> EntryQuery {

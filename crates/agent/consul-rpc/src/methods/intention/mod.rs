@@ -170,6 +170,8 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
     }
 
     if may_read_defaults {
+        // `chains` fetches the entries that decide where traffic for the services goes, which
+        // include their `service-defaults`. `destinations` fetches their intentions.
         return Ok(EntryQuery::Related {
             chains: services.to_vec(),
             destinations: services.to_vec(),

@@ -154,6 +154,8 @@ fn checked_operations(
     check_sizes(&ops, limits.kv_value_bytes_max)?;
     let kv_ops = ops.iter().filter_map(|op| op.kv.as_ref());
     let bytes: usize = kv_ops.map(|op| op.key.len() + op.value.0.len()).sum();
+    // Take the larger limit, so that the limit for a whole transaction is not below that for one KV
+    // value.
     let bytes_max = limits.txn_bytes_max.max(limits.kv_value_bytes_max);
     if bytes > bytes_max {
         return Err(RpcError::failed(messages::txn_too_large(bytes, bytes_max)));
@@ -173,6 +175,7 @@ async fn run(
         wait: None,
         ..context.read_options().read
     };
+    // The metadata needs an index, but a transaction's reply does not report a real one.
     let placeholder_index = 1;
     let mut meta = Meta::new(
         placeholder_index,
@@ -267,6 +270,7 @@ fn to_op_result(result: &TxnResult) -> OpResult<'_> {
     let mut op_result = OpResult::default();
     match result {
         TxnResult::Kv(row) => op_result.kv = Some(row.as_ref().into()),
+        // A `get-or-empty` operation has read a key that does not exist.
         TxnResult::NoKv(missing) => {
             op_result.kv = Some(KvEntry {
                 key: RawBytes(missing.key.as_bytes()),
