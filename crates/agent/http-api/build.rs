@@ -110,6 +110,10 @@ struct Script {
 }
 
 /// Builds the main script, and one script for each page that is loaded on demand.
+///
+/// The generated JavaScript keeps the exports of each module in an array, `modules`, and imports
+/// refer to positions in it. `Bundle::modules` lists the source files in the same order: first the
+/// libraries, then the main script's modules, and then those that a page adds.
 fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let prelude = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
     let mut main = Bundle::new(ui, prelude.to_owned(), vec![ui.join(LIBRARIES)]);
@@ -123,7 +127,8 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let code = format!("{}export {{ modules as {export_name} }};\n", main.code);
     // Skip the first module, `src/lib.js`: the main script only imports that file, so it must still
     // be served separately.
-    let sources = main.modules[1..].to_vec();
+    let library_count = 1;
+    let sources = main.modules[library_count..].to_vec();
     let mut scripts = vec![Script {
         path: MAIN.to_owned(),
         code,
@@ -275,7 +280,8 @@ impl Bundle {
     }
 }
 
-/// Splits `{ a, b } from './file.js';` into the names, `{ a, b `, and the path.
+/// Splits `{ a, b } from './file.js';` at its closing brace. Returns the text before that brace,
+/// `{ a, b `, and the path.
 fn split_import(import: &str) -> Option<(&str, &str)> {
     import.strip_suffix("';")?.split_once("} from '")
 }

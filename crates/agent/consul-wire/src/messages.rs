@@ -84,7 +84,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// Fails if the stream fails, ends or stalls within the value, or does not contain MessagePack.
     pub async fn value(&mut self, bytes_max: usize) -> io::Result<Result<Bytes, RpcError>> {
         let mut scanner = Scanner::default();
+        // The memory that is reserved for the part of the value that has arrived.
         let mut memory = None::<BudgetShare>;
+        // The first reason to refuse the value. Once it is set, the loop only skips the rest.
         let mut refusal = None;
         loop {
             let complete_len = scanner.advance(&self.buffer).map_err(invalid)?;
@@ -100,13 +102,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 });
             }
 
-            if refusal.is_none() {
-                let is_reserved = Box::pin(self.reserve(&mut memory)).await;
-                if !is_reserved {
-                    refusal = Some(RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
-                }
-            }
-            if refusal.is_some() {
+            let is_kept = refusal.is_none() && Box::pin(self.reserve(&mut memory)).await;
+            if !is_kept {
+                refusal.get_or_insert_with(|| RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
                 // Throw away what has arrived of the refused value, and release its memory.
                 scanner.discard(&mut self.buffer);
                 self.buffer.shrink_to_fit();

@@ -40,9 +40,9 @@ pub async fn ask(
                 // anonymously. An empty result then counts as a failure, because it may only mean a
                 // lack of permission.
                 Err(ClusterError::Denied(error)) if error.is_unknown_token() => {
-                    let found = body_of(ask_as(Caller::Anonymous).await?);
-                    if has_rows(&found) {
-                        Ok(found)
+                    let public_rows = body_of(ask_as(Caller::Anonymous).await?);
+                    if has_rows(&public_rows) {
+                        Ok(public_rows)
                     } else {
                         Err(ClusterError::Denied(error))
                     }
@@ -51,9 +51,11 @@ pub async fn ask(
             }
         }
     };
+    let answers = federation.ask_all(ask_datacenter).await;
+
     let mut merged = None;
     let mut unanswered_by = Vec::new();
-    for (name, body) in federation.ask_all(ask_datacenter).await {
+    for (name, body) in answers {
         let Ok(Body::Catalog(mut rows)) = body else {
             unanswered_by.push(name);
             continue;
@@ -66,6 +68,8 @@ pub async fn ask(
     (merged.map(Body::Catalog), unanswered_by)
 }
 
+/// Returns false if the answer to a lookup of a service's instances or of a node has found nothing.
+/// The answers to other queries are not inspected, and count as having rows.
 fn has_rows(body: &Body) -> bool {
     match body {
         Body::Catalog(CatalogBody::InstanceStatuses(instances)) => !instances.is_empty(),

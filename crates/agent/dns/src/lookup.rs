@@ -83,22 +83,17 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     }
     if has_failed {
         reply = failure();
-    } else if !optional_needs.is_empty() {
+        note_unanswered_datacenters(&mut reply, request, source);
+        return LookupResult::Reply(reply);
+    }
+    if !optional_needs.is_empty() {
         return LookupResult::Missing {
             needs: optional_needs,
             is_optional: true,
         };
     }
-    // If some datacenters have not answered, an additional record says so.
-    if !source.fetched.unanswered.is_empty() {
-        reply
-            .additional
-            .push(all_datacenters::unanswered(&request.name, source));
-    }
 
-    if has_failed {
-        return LookupResult::Reply(reply);
-    }
+    note_unanswered_datacenters(&mut reply, request, source);
     if let Some(cache_source) = cache_source {
         return LookupResult::Instances(reply, cache_source);
     }
@@ -112,6 +107,14 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         }
     }
     LookupResult::Reply(reply)
+}
+
+/// If some datacenters have not answered, adds an additional record to `reply` that says so.
+fn note_unanswered_datacenters(reply: &mut Reply, request: &Request, source: &Source) {
+    if !source.fetched.unanswered.is_empty() {
+        let record = all_datacenters::unanswered(&request.name, source);
+        reply.additional.push(record);
+    }
 }
 
 /// Formats a name for the log.

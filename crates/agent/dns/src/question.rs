@@ -124,6 +124,7 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     let forms = [
         datacenter.to_owned(),
         format!("{datacenter}.dc"),
+        // A name such as `_web._tcp` needs the label `service` before it can take `.dc`.
         format!("service.{datacenter}.dc"),
     ];
     let mut names = forms
@@ -139,9 +140,10 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
 /// they are valid, by parsing them with the function `parse_forward`.
 fn has_datacenter(labels: &[&str]) -> bool {
     // The datacenter, if any, comes last. So there is none if the last label is a keyword such as
-    // `service` or `node`. A name with only two labels, such as `_web._tcp`, has no room for one
-    // either.
-    labels.len() != 2 && !ends_with_kind(labels)
+    // `service` or `node`. The only other valid name without a datacenter is the short form of RFC
+    // 2782, such as `_web._tcp`.
+    let is_service_and_tag = labels.len() == 2;
+    !is_service_and_tag && !ends_with_kind(labels)
 }
 
 fn ends_with_kind(labels: &[&str]) -> bool {
@@ -179,6 +181,8 @@ fn parse_forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
         [rest @ .., datacenter, "dc"] | [rest @ .., datacenter] if ends_with_kind(rest) => {
             Some(elsewhere(datacenter, parse_by_kind(rest)?))
         }
+        // The short forms of RFC 2782, such as `_web._tcp` and `_web._tcp.west`. They come last,
+        // because these patterns would also match the names above.
         [service, tag] => parse_rfc2782(service, tag),
         [service, tag, datacenter] if is_local(datacenter) => parse_rfc2782(service, tag),
         [service, tag, datacenter] => Some(elsewhere(datacenter, parse_rfc2782(service, tag)?)),

@@ -54,7 +54,7 @@ pub struct AnswerSource {
 
 /// All records for one question, with the inputs from which they were computed.
 struct RecordSet {
-    basis: AnswerSource,
+    computed_from: AnswerSource,
     config: Arc<RuntimeConfig>,
     caller: Caller,
     cached_at_s: u32,
@@ -115,7 +115,7 @@ impl RecordSets {
             let is_current = Arc::ptr_eq(&set.config, &source.config)
                 && set.caller == source.caller
                 && source.unix_s.abs_diff(set.cached_at_s) < AGE_S_MAX
-                && source.memory.index(&set.basis.query) == Some(set.basis.index);
+                && source.memory.index(&set.computed_from.query) == Some(set.computed_from.index);
             if !is_current {
                 return None;
             }
@@ -129,7 +129,7 @@ impl RecordSets {
         &mut self,
         request: &Request,
         reply: &Reply,
-        basis: AnswerSource,
+        computed_from: AnswerSource,
         source: &Source,
     ) {
         let mut answers = Vec::with_capacity(reply.answers.len());
@@ -153,7 +153,7 @@ impl RecordSets {
         }
 
         let set = RecordSet {
-            basis,
+            computed_from,
             config: source.config.clone(),
             caller: source.caller.clone(),
             cached_at_s: source.unix_s,
@@ -175,10 +175,10 @@ impl RecordSets {
 impl RecordSet {
     /// Estimates the memory that this set takes in the cache.
     fn memory_bytes(&self) -> usize {
-        let mut bytes = SET_FIXED_BYTES + size_of_val(self.basis.instances.as_slice());
+        let mut bytes = SET_FIXED_BYTES + size_of_val(self.computed_from.instances.as_slice());
         // Add the size of the query twice: once for the query itself, and once as an estimate for
         // the DNS name in the cache key.
-        bytes += 2 * tribune_state::codec::encoded_bytes(&self.basis.query);
+        bytes += 2 * tribune_state::codec::encoded_bytes(&self.computed_from.query);
         let answer_records = self.answers.iter().map(|answer| &answer.record);
         for record in answer_records.chain(self.hosts.iter().flatten()) {
             bytes += record.len() + RECORD_FIXED_BYTES;
@@ -194,7 +194,8 @@ impl RecordSet {
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
         let (seen_answers, seen_hosts) = seen.split_at_mut(self.answers.len());
         let mut drawn = Vec::with_capacity(answers_max);
-        let mut undrawn = self.basis.instances.as_mut_slice();
+        // Drawing may reorder the cached instances. That is harmless, as each pick is random.
+        let mut undrawn = self.computed_from.instances.as_mut_slice();
         while drawn.len() < answers_max {
             let Some(&mut position) = shuffler.draw(&mut undrawn) else {
                 break;
@@ -286,12 +287,14 @@ impl RecordSet {
             counts,
             is_cut,
         );
-        let mut answer_offset = writer.out.len();
+        let first_answer_offset = writer.out.len();
         // The owner of every answer is the name in the question, which follows the header.
         for part in fitting_parts.clone() {
             write_record(&mut writer.out, HEADER_BYTES, part.record);
         }
-        // The owner of an additional record is the target of its SRV record.
+        // The owner of an additional record is the target of its SRV record, so step through the
+        // answers that were just written to find each target.
+        let mut answer_offset = first_answer_offset;
         for part in fitting_parts {
             let target_offset = answer_offset + SRV_TARGET_OFFSET;
             for record in part.additional {

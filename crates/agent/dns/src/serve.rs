@@ -71,6 +71,7 @@ pub async fn open(
     responder.federation = Some(federation);
     for address in &config.network.dns {
         let open = async || bind_on(threads, *address).await;
+        // If the address is in use, retry for a while: an earlier agent may still be exiting.
         let sockets = open_at_start(address, "DNS", ENDING_TIME_MAX, open).await;
         let sockets = sockets.map_err(cannot_listen(address, "DNS"))?;
         tasks.spawn_on(
@@ -222,6 +223,8 @@ async fn serve_connection(
 ) {
     let (mut requests, sink) = stream.into_split();
     let (answers, answers_to_write) = mpsc::channel(PIPELINED_MAX);
+    // `reading` only feeds the channel of answers, and does not complete. The connection ends when
+    // `write_answers` returns.
     let reading = async {
         let mut waiting_tasks = JoinSet::new();
         let mut buffer = Vec::new();

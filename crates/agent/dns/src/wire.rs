@@ -110,10 +110,11 @@ impl Name {
     pub fn read<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Name> {
         let mut bytes = Vec::with_capacity(LABEL_BYTES_MAX);
         let mut previous_offset = message.len();
-        // After a pointer, reading continues in `pointed_to`, and `rest` no longer advances.
-        let mut pointed_to = None;
+        // A name's own bytes end at its first pointer, so `rest` must stop advancing there. The
+        // remaining labels are read from this second cursor, which points into `message`.
+        let mut after_pointer = None;
         loop {
-            let input = pointed_to.as_mut().unwrap_or(&mut *rest);
+            let input = after_pointer.as_mut().unwrap_or(&mut *rest);
             let length = *input.split_off_first()?;
             let is_pointer = usize::from(length) > LABEL_BYTES_MAX;
             if is_pointer {
@@ -123,7 +124,7 @@ impl Name {
                 if offset >= previous_offset {
                     return None;
                 }
-                pointed_to = Some(message.get(offset..)?);
+                after_pointer = Some(message.get(offset..)?);
                 previous_offset = offset;
                 continue;
             }
@@ -256,7 +257,7 @@ fn without_txt(records: &[Record]) -> Vec<Record> {
     others.cloned().collect()
 }
 
-/// The options for encoding a DNS answer: how large it may be, which header flags to set, and
+/// The options for encoding a DNS reply: how large it may be, which header flags to set, and
 /// whether to compress names.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -264,8 +265,9 @@ pub struct Limits {
     /// The additional section of an answer can hold TXT records with node metadata. The client did
     /// not ask for them, so they are left out if the answer would be longer than this many bytes.
     pub bytes_with_texts_max: usize,
+    /// The maximum number of records in the reply's answer section.
     pub answers_max: usize,
-    /// True to set the truncation flag if answers are left out.
+    /// True to set the truncation flag if records of the answer section are left out.
     pub tells_truncation: bool,
     /// True if recursors answer questions about other domains.
     pub offers_recursion: bool,
@@ -564,6 +566,9 @@ impl<'a> Writer<'a> {
 
     /// Writes the OPT record. It echoes the client's subnet option, with a scope prefix length of 0
     /// unless the answer is valid only for that subnet.
+    ///
+    /// `payload_bytes` is the UDP size to announce. It is passed apart from the client's size in
+    /// `edns`, because a question to a recursor clamps that size.
     pub fn edns(&mut self, payload_bytes: u16, flags: u32, edns: &Edns, is_for_subnet: bool) {
         // The name of an OPT record is the root, which is a single zero.
         self.out.push(0);

@@ -284,7 +284,9 @@ impl Reader {
                 Ok((wait_params, data)) => (Ok(wait_params), Ok(data)),
                 Err(error) => (Err(error.clone()), Err(error)),
             };
-            if self.last.as_ref() != Some(&latest) {
+            // The wait parameters contain the data's index, so they differ if the data has changed.
+            let has_changed = self.last.as_ref() != Some(&latest);
+            if has_changed {
                 self.last = Some(latest);
                 return result;
             }
@@ -355,13 +357,14 @@ impl Reader {
         // this KV prefix. File sync needs to know that in order to tell a deleted key, whose file
         // it removes, from a key that was lost in the restore, whose file it keeps.
         //
-        // `start_index` is the index of the cluster's last restore, or 1 if there was none. If the
-        // agent is too old to report that index, no key counts as restored.
-        let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
-        let indexes_before_restore = 1..restore_index;
-        let has_restored_key = pairs
-            .iter()
-            .any(|pair| indexes_before_restore.contains(&pair.create_index));
+        // `start_index` is the index of the cluster's last restore. Without a restore it is 1,
+        // which makes the range empty. An agent that is too old to report it sends no `origin`.
+        let has_restored_key = origin.as_ref().is_some_and(|origin| {
+            let indexes_before_restore = 1..origin.start_index;
+            pairs
+                .iter()
+                .any(|pair| indexes_before_restore.contains(&pair.create_index))
+        });
         let values = pairs
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))

@@ -26,13 +26,18 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 const NAMES_PAUSE: Duration = Duration::from_millis(200);
 
 /// The tasks that order certificates and report problems. They run until this value is dropped.
+///
+/// Drop the old value before starting a new one, because both use the same slot for the ACME
+/// client.
 #[derive(Default)]
 pub struct CertificateWork {
     acme: SharedAcme,
     /// The task that warns in `tribune status` about certificate files that expire soon or cannot
     /// be read.
     file_reporter: Option<FileReporter>,
-    /// Reports routes that do not work. `FrontDoor` sets this after `start`.
+    /// The task that reports broken routes to the cluster. It is kept here to be stopped together
+    /// with the other reporter. `FrontDoor` sets it after `start`, which has no view of the load
+    /// balancer's health.
     pub(crate) routing_reporter: Option<Reporter>,
     tasks: JoinSet<()>,
 }
@@ -100,10 +105,8 @@ impl CertificateWork {
 
 impl Drop for CertificateWork {
     fn drop(&mut self) {
-        // Drop the ACME client. It lives in a shared slot, so that the load balancer's status page
-        // can read it across reloads. The next `CertificateWork` uses the same slot, so it must be
-        // started only after this one has been dropped. Otherwise this line would remove the new
-        // client.
+        // Drop the ACME client by emptying its slot. The slot outlives this value, so that the load
+        // balancer's status page can read it across reloads.
         self.acme.lock().take();
     }
 }
@@ -145,7 +148,12 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
         for host in edge.table().tls_hosts() {
             if host.wants_acme {
                 names_to_order.insert(host.name);
-            } else if !host.is_dns_name() && !edge.certificates().has_file_for(&host.name) {
+                continue;
+            }
+            // A certificate can be ordered only for a whole DNS name. A wildcard or an IP address
+            // needs a certificate file.
+            let needs_file = !host.is_dns_name();
+            if needs_file && !edge.certificates().has_file_for(&host.name) {
                 without_certificate.insert(host.name);
             }
         }

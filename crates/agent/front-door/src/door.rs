@@ -99,19 +99,20 @@ impl Ready {
         let balancer = config.balancer.clone();
         let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
+
         // An empty datacenter means the agent's own. It stays empty in `CatalogScope`, so that
         // catalog requests omit the `dc` parameter. The routing tags need the real name, to replace
         // `$DC`.
-        let configured_datacenter = balancer.datacenter.clone();
-        let tags_datacenter = if configured_datacenter.is_empty() {
+        let datacenter_or_empty = balancer.datacenter.clone();
+        let datacenter_name = if datacenter_or_empty.is_empty() {
             &location.datacenter
         } else {
-            &configured_datacenter
+            &datacenter_or_empty
         };
-        settings.tags.datacenter.clone_from(tags_datacenter);
+        settings.tags.datacenter.clone_from(datacenter_name);
         let scope = CatalogScope {
             settings: Arc::new(settings.clone()),
-            datacenter: configured_datacenter,
+            datacenter: datacenter_or_empty,
         };
         let mut edge_config =
             spawn_blocking(move || check::load(settings, balancer, instance)).await??;
@@ -222,6 +223,8 @@ impl FrontDoor {
             && old.listeners == new.listeners
             // The files that the `acme` settings name may have changed since they were read.
             && self.acme.is_current(has_acme_block);
+        // The task that reports broken routes needs no restart either, because it inspects the
+        // running load balancer afresh at each check.
         let restart_result = if is_tls_unchanged {
             Ok(())
         } else {

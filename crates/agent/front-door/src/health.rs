@@ -65,6 +65,7 @@ impl HealthInspector {
         let catalog_error = self.progress.problem.borrow().clone();
         if let Some(error) = &catalog_error {
             let text = format!("the balancer cannot follow the catalog: {error}");
+            // A lack of permission is a failure. Other errors only leave the routes outdated.
             match error.denial() {
                 Some(denial) => found.failures.push(format!("{text}: {denial}")),
                 None if matches!(**error, CatalogError::SeesNothing) => found.failures.push(text),
@@ -72,9 +73,10 @@ impl HealthInspector {
             }
         }
 
-        // Without its mesh certificates, the load balancer refuses requests, which belongs in
-        // `failures`. If only their renewal has failed, it keeps working with the old ones. That
-        // belongs in `delays`, the list of problems that only leave its data outdated.
+        // The mesh identity has a `problem` if its certificates could not be fetched, and also a
+        // `refusal` if it has none yet. Without them, the load balancer refuses requests, which is
+        // a failure. If only their renewal has failed, it keeps working with the old ones, which is
+        // a delay.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()
@@ -195,7 +197,9 @@ fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<Routin
 fn refused_tag_warnings(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
     let deserves_warning = |service: &str| {
-        !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
+        // A warning without a service is about the load balancer's settings, and not about a tag.
+        let is_about_tags = !service.is_empty();
+        is_about_tags && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
     };
     table
         .warnings()

@@ -68,7 +68,9 @@ impl InstanceSink for Instances {
     }
 
     fn hide(&self) -> bool {
-        Instances::hide(self).is_some()
+        // `None` in place of a pause means that the service no longer needs to be watched.
+        let pause = Instances::hide(self);
+        pause.is_some()
     }
 }
 
@@ -126,8 +128,8 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
                 // `runner` normally returns an answer only if the data has changed. Make it return
-                // the next one in any case, so that the error gets cleared. This does not reset the
-                // backoff between retries.
+                // the next one in any case, so that the error gets cleared. `restart` would do that
+                // too, but would also reset the backoff between retries.
                 runner.forget_answer();
                 if denial.is_some() {
                     let wants_updates = sink.hide();
@@ -154,6 +156,7 @@ impl Follower<'_> {
             Ok(rows) => rows,
             Err(error) => {
                 self.report(Problem::Unavailable, &error);
+                // The same data would fail to decode again, so the watch just waits for a change.
                 return Some(PAUSE_AFTER_BAD_ANSWER);
             }
         };

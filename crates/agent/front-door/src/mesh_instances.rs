@@ -15,8 +15,8 @@ use crate::agent_api::AgentApi;
 use crate::instances::{self, InstanceSink, Source};
 
 /// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
-/// `sink` whenever the list changes. Returns when `sink` needs no more updates.
-pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
+/// `balancer` whenever the list changes. Returns when `balancer` needs no more updates.
+pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, balancer: &dyn InstanceSink) {
     // The load balancer connects to a service's sidecar proxies, but must avoid a sidecar if the
     // instance behind it is unhealthy. So two queries run: `source` reads the sidecars, and
     // `service_source` reads the service's own instances.
@@ -29,7 +29,7 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
         ..Source::default()
     };
     let backend = Backend {
-        sink,
+        balancer,
         answers: Mutex::default(),
     };
     let endpoint_sink = EndpointSink { backend: &backend };
@@ -41,9 +41,9 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
 }
 
 /// Combines a service's sidecar proxies with the health of the instances behind them, and passes
-/// the result to the load balancer (`sink`).
+/// the result to the load balancer.
 struct Backend<'a> {
-    sink: &'a dyn InstanceSink,
+    balancer: &'a dyn InstanceSink,
     answers: Mutex<LatestAnswers>,
 }
 
@@ -89,13 +89,15 @@ impl Backend<'_> {
         if !answers.instances.is_empty() {
             join_instances(&mut endpoints, &answers.instances);
         }
-        self.sink.set_rows(endpoints, &answers.left_nodes)
+        self.balancer.set_rows(endpoints, &answers.left_nodes)
     }
 }
 
 impl InstanceSink for EndpointSink<'_> {
+    /// Returns the nodes whose sidecars have vanished. The caller looks them up in the catalog, and
+    /// passes those that have left the cluster to `set_rows`.
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
-        self.backend.sink.missing_nodes(rows)
+        self.backend.balancer.missing_nodes(rows)
     }
 
     fn set_rows(&self, endpoints: Vec<CheckServiceNode>, left_nodes: &BTreeSet<String>) -> bool {
@@ -112,13 +114,15 @@ impl InstanceSink for EndpointSink<'_> {
         //
         // This method must return whether the load balancer still wants updates. `update` cannot
         // tell us, because it does not call the load balancer when no sidecars are stored.
-        // `sink.hide` does tell us.
+        // `balancer.hide` does tell us.
         self.backend.update(|answers| answers.endpoints = None);
-        self.backend.sink.hide()
+        self.backend.balancer.hide()
     }
 }
 
 impl InstanceSink for ServiceSink<'_> {
+    /// Names no nodes to look up. The load balancer holds only sidecars, so it is `EndpointSink`
+    /// that finds out which of their nodes have left the cluster.
     fn missing_nodes(&self, _: &[CheckServiceNode]) -> BTreeSet<String> {
         BTreeSet::new()
     }

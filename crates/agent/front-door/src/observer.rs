@@ -121,8 +121,12 @@ impl Observer {
         question
     }
 
-    /// Explains what the load balancer would do with a request, for `tribune why url`. The report's
-    /// `obstacle` says why the request would fail, and is empty if no reason is found.
+    /// Explains what the load balancer would do with a request, for `tribune why url`.
+    ///
+    /// The report's `obstacle` says why the request would fail, and is empty if no reason is found.
+    /// Three obstacles are checked, and a later one replaces an earlier one: a missing
+    /// authentication server, a catalog that has not been read, and the lack of a valid
+    /// certificate.
     ///
     /// # Errors
     /// If the URL is not valid, or no listener matches it.
@@ -150,7 +154,7 @@ impl Observer {
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
         // A request whose route depends on service tags waits a limited time for the first read of
-        // the catalog, and then gets a 503. This overrides any other obstacle found so far.
+        // the catalog, and then gets a 503.
         let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,
@@ -277,7 +281,8 @@ impl Observer {
     }
 }
 
-/// Finds the route in `table` that `row` describes.
+/// Finds the route in `table` that `row` describes. The row holds the route's details as text, so
+/// the two are compared by service, origin and protocol.
 fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
     table.entries().map(|entry| &entry.route).find(|route| {
         route.origin.service().unwrap_or_default() == row.service

@@ -184,10 +184,13 @@ impl Follower {
         }
         self.publish(changed).await;
 
+        // The first full snapshot completes the route table, now that its routes are published.
         if has_snapshot && !*self.progress.is_complete.borrow() {
             self.edge.set_complete();
             self.progress.is_complete.send_replace(true);
         }
+        // Hide the services last, because the refusal came after all updates of this batch. They
+        // stay hidden until a later batch brings a full snapshot of the catalog.
         if is_refused && !self.is_hidden {
             self.edge.hide_services();
             self.is_hidden = true;

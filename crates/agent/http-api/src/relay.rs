@@ -47,7 +47,9 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Stands in for the id of a service instance in a request that is about the node itself.
+/// Stands in for the id of a service instance in a request that is about the node itself. A relayed
+/// request targets either one instance or the whole node, and the `id` parameters in this file say
+/// which.
 const WHOLE_NODE: &str = "";
 
 /// Sends a request through the leader to the agent of another node, and waits for its answer.
@@ -193,6 +195,7 @@ pub fn own_route(request: &RelayedRequest) -> String {
         // `/v1/agent/why/service/` is the route that shows the recent runs of health checks.
         (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
         (NodeWork::LoadBalancers, WHOLE_NODE) => "/v1/agent/load-balancers".to_owned(),
+        // With an instance, this work asks for the status of that mesh proxy's xDS streams.
         (NodeWork::LoadBalancers, _) => "/v1/agent/xds".to_owned(),
     }
 }
@@ -204,7 +207,7 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let change = match &request.work {
         // The recent results of the health checks.
         NodeWork::Runs => return json(&local.runs(id).await?),
-        NodeWork::LoadBalancers => return balancing_status(api, id),
+        NodeWork::LoadBalancers => return balancer_or_proxy_status(api, id),
         NodeWork::Maintain { enable, reason } => Request::Maintain {
             service: (id != WHOLE_NODE).then(|| id.into()),
             enable: *enable,
@@ -228,7 +231,7 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
 
 /// Returns the status of the node's load balancers as JSON. If `id` names an instance, that is
 /// taken for a mesh proxy, and the status of its xDS streams is returned instead.
-fn balancing_status(api: &Api, id: &str) -> Result<String, HttpError> {
+fn balancer_or_proxy_status(api: &Api, id: &str) -> Result<String, HttpError> {
     if id == WHOLE_NODE {
         json(&api.monitoring.load_balancers.status())
     } else {

@@ -59,8 +59,9 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
 
 /// Checks the caller's permissions, and performs `work` on the node that the request names.
 ///
-/// If that is another node, the request is relayed to its agent. If the node has no agent, the
-/// change is written directly to the catalog.
+/// If the node has a running agent, that agent does the work first, and a successful change is then
+/// also written to the catalog. If the node has no agent, the change is written only to the
+/// catalog.
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
@@ -90,7 +91,9 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
         }
         Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
         // When a failed agent comes back, it overwrites its node's services and checks in the
-        // catalog. A change that is made only in the catalog would then be lost.
+        // catalog. A change that is made only in the catalog would then be lost. Deregistering is
+        // allowed anyway, and removes the instance from the catalog for as long as the agent is
+        // away.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {
             let text = format!(
                 "the agent of {:?} has failed: start it first",

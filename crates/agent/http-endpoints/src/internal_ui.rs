@@ -39,7 +39,8 @@ const INSTANCES: ReadSpec = ReadSpec {
     near: false,
 };
 
-/// The slot in which a query result caches its JSON when that is a list.
+/// A query result caches its JSON in numbered slots, one for each way of presenting it. This slot
+/// is for a list.
 const LIST_SLOT: usize = 0;
 /// The slot in which a query result caches its JSON when that is one node as an object.
 const OBJECT_SLOT: usize = 1;
@@ -57,6 +58,7 @@ const MODE_TRANSPARENT: &str = "transparent";
 const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // `without_mode` omits the response header that reports the effective consistency mode.
     let read = Read::begin(&api, &call, query::node_infos(), NODES)?.without_mode();
     read.one(LIST_SLOT, |found| {
         found
@@ -196,7 +198,8 @@ fn summarize_service(instances: &[&Instance], proxies: &[&Instance]) -> wire::Se
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    // The cache holds a pair: the time at which the overview was computed, and the overview.
+    // The cache holds a pair: the time at which the overview was computed, and the overview. All
+    // callers share it, and the request that finds it outdated renews it with its own token.
     let cache = &api.caches.summaries.overview;
     let age = cache.lock().0.elapsed();
     if age >= OVERVIEW_PERIOD {

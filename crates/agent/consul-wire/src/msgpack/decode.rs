@@ -32,10 +32,12 @@ pub(super) struct Decoder<'de> {
     depth: usize,
     /// The bytes of memory that the items of all lists and maps decoded so far occupy.
     pub items_bytes: usize,
-    /// True while a `GoTime` is being decoded. That type just asks for a string, so the decoder
-    /// needs this flag to know that it must convert Go's binary form.
+    /// True while a map value or struct field of exactly the type `GoTime` is being decoded, so not
+    /// for an `Option` or a list of times. That type just asks for a string, so the decoder needs
+    /// this flag to know that it must convert Go's binary form.
     wants_time: bool,
     /// True if a field that is false, 0 or an empty string is skipped, just as a nil field is.
+    /// `decode_nonzero` sets this, to save looking up the names of such fields.
     pub skips_zeros: bool,
 }
 
@@ -135,6 +137,11 @@ impl<'de> Decoder<'de> {
             Head::Float(number) => visitor.visit_f64(number),
             other => Err(mismatch(other, &visitor)),
         }
+    }
+
+    /// Ends the innermost list, map or struct that is being decoded.
+    fn leave_level(&mut self) {
+        self.depth -= 1;
     }
 
     /// Starts decoding a list with `length` items, or a map with `length` pairs.
@@ -318,8 +325,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         let fields = self.enter_struct(name, names, &visitor)?;
         // The visitor of a struct reads all fields, so none can be left over.
         let result = visitor.visit_map(fields);
-        // Leave the level that `enter_struct` has entered.
-        self.depth -= 1;
+        self.leave_level();
         result
     }
 
@@ -351,7 +357,7 @@ impl Items<'_, '_> {
 
     /// Ends the list or map. Fails if some of its items were not read.
     fn leave(self) -> Result<(), CodecError> {
-        self.decoder.depth -= 1;
+        self.decoder.leave_level();
         match self.remaining {
             0 => Ok(()),
             remaining => Err(CodecError::Invalid(format!(

@@ -18,6 +18,7 @@ use super::{CodecError, absent_fields, is_same_type};
 pub(super) struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     /// True while the string inside a `Base64` is being encoded, which is written as raw bytes.
+    /// `serialize_newtype_struct` recognises that type by its name.
     is_base64: bool,
 }
 
@@ -174,6 +175,7 @@ impl<'a> Serializer for Encoder<'a> {
     ) -> Result<(), CodecError> {
         value.serialize(Encoder {
             out: self.out,
+            // A `Base64` serialises as text, but Go expects the bytes that the text encodes.
             is_base64: name == "Base64",
         })
     }
@@ -222,6 +224,8 @@ impl<'a> Serializer for Encoder<'a> {
         _length: usize,
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
+        // The field of a templated policy's `Variables` has another name in MessagePack than in
+        // JSON.
         fields.is_variables = name == "Variables";
         // Write nil for the fields that only Consul's version of this struct has. They come first
         // because Go's decoder keeps the last value of a repeated field: if Tribune's struct gains
@@ -296,7 +300,8 @@ impl Compound<'_> {
         Encoder::new(self.encoder.out)
     }
 
-    /// Writes the name of a field, and returns the encoder for its value.
+    /// Writes the name of a field, and returns the encoder for its value. That encoder comes from
+    /// `item`, so that the field is counted as one pair of the map.
     fn field(&mut self, name: &str) -> Result<Encoder<'_>, CodecError> {
         let name = if self.is_variables { "Name" } else { name };
         self.encoder.string(name.as_bytes())?;

@@ -42,8 +42,7 @@ impl CallerZones {
     /// Returns the region and availability zone of the node at `address`. If the catalog cannot be
     /// read, returns the last known ones.
     ///
-    /// An `Err` tells the caller which catalog data to fetch from the servers before it tries
-    /// again.
+    /// An `Err` names the catalog data to fetch from the servers before the next attempt.
     fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Need> {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = cache().find(&address, |entry| Some(entry.clone()));
@@ -60,7 +59,9 @@ impl CallerZones {
         // `body` is `None` if the catalog cannot be read.
         let body = match source.fetched.rows(&Scope::Home, &query) {
             Some(fetched) => fetched.clone(),
+            // A server has the catalog in its own memory.
             None if source.config.role.server => source.memory.answer(&query),
+            // The cluster has no known leader, so do not wait for the servers.
             None if source.is_stale => None,
             None => return Err(Need::Rows(Scope::Home, query.into())),
         };
@@ -69,6 +70,7 @@ impl CallerZones {
             // No node in the catalog has the DNS client's address, so the client's region and
             // availability zone are unknown.
             Some(None) => None,
+            // The catalog could not be read.
             None => cached_locality,
         };
         let entry = CachedZone {

@@ -34,14 +34,15 @@ const FORWARDS_MAX: usize = 512;
 /// How long a forwarded question must have waited before a new question of the same client may
 /// evict it, once `FORWARDS_MAX` is reached. Most questions are answered sooner.
 ///
-/// This also ends the loop between two agents that use each other as recursors. Each round adds a
-/// waiting question, and the limit is reached before one is old enough to be evicted.
+/// This delay also stops two agents that use each other as recursors from passing a question back
+/// and forth forever. Each pass occupies another slot, so the slots fill up within this time. The
+/// next pass then finds no question that is old enough to evict, and is not forwarded.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// A UDP answer without EDNS may normally hold only a configured number of records. If the agent
 /// has resolved a CNAME target through an upstream DNS server, that limit is raised to at least
 /// this number. This leaves room for the target's addresses after the CNAME record.
-const FOLLOWED_ANSWERS_MAX: usize = 5;
+const ANSWER_LIMIT_AFTER_CNAME: usize = 5;
 
 /// The response code of a successful answer.
 const CODE_NO_ERROR: u16 = 0;
@@ -158,7 +159,7 @@ impl Forwarder {
             .into_iter()
             .map(without_additional_records);
         reply.answers.extend(addresses);
-        let answers_max = limits.answers_max.max(FOLLOWED_ANSWERS_MAX);
+        let answers_max = limits.answers_max.max(ANSWER_LIMIT_AFTER_CNAME);
         let limits = Limits {
             answers_max,
             ..limits

@@ -197,6 +197,8 @@ impl Folder {
             let staging = self.tree.hidden_directory(&name).map_err(failed)?;
             // Any other locking error is ignored, because some network file systems have no locks.
             let is_busy = matches!(staging.try_lock(), Err(TryLockError::WouldBlock));
+            // Another update may have removed the staging directory since it was opened here. A
+            // lock on a removed directory protects nothing, so try again in that case.
             if !is_busy && self.tree.is_in_place(&name, &staging).map_err(failed)? {
                 self.lock = Some(staging);
                 self.was_rolled_back = Moves::recover(self)?;
@@ -224,6 +226,8 @@ impl Folder {
             .filter(|name| !files.contains_key(*name))
             .cloned()
             .collect();
+        // If the deletions cannot be decided without the lock, return only the request to lock the
+        // directory and compare again.
         let Some(Removals { deleted, respelled }) = self.removals(files, gone)? else {
             return Ok(Changes {
                 needs_lock: true,
@@ -384,8 +388,8 @@ impl Folder {
         for parent in parents(name).rev() {
             // Keep an empty directory if somebody has customised its permissions. If it were
             // removed and later created again, those permissions would be lost.
-            let is_customised = !self.tree.has_new_permissions(parent, self.permissions);
-            if is_customised {
+            let can_be_recreated = self.tree.has_new_permissions(parent, self.permissions);
+            if !can_be_recreated {
                 break;
             }
             let removed = self.tree.remove_empty(parent);

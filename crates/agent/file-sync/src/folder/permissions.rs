@@ -76,6 +76,8 @@ impl Permissions {
 
     /// Returns true if a directory has the mode and owner that it would get if it were created now.
     pub(super) fn fit_directory(self, found: &Metadata, parent: &Metadata) -> bool {
+        // A new directory can inherit a group and mode bits from its parent, in addition to the
+        // configured mode.
         let inherited = Inheritance::below(parent);
         self.directory_mode()
             .is_none_or(|mode| (mode | inherited.mode) == (found.mode() & MODE_BITS))
@@ -123,8 +125,11 @@ impl Permissions {
             // separately, because that can succeed without root.
             let _ = fchown(file, Some(user), None);
             let has_lost_group = fchown(file, None, Some(group)).is_err();
+            // Refuse to take access away from the old group's members unasked. If the operator has
+            // configured a mode or a group, that setting decides who has access instead.
+            let locks_out_group = has_lost_group && group_has_extra_access(mode);
             let is_configured = self.mode.is_some() || self.owner.group.is_some();
-            if has_lost_group && group_has_extra_access(mode) && !is_configured {
+            if locks_out_group && !is_configured {
                 return Err(io::Error::other(format!(
                     "it would lose its group {group}: add this user to it, or set a mode"
                 )));

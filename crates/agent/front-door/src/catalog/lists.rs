@@ -27,6 +27,8 @@ const CHECKS: &str = "/v1/health/state/any";
 /// Reads and sends one snapshot of the catalog, and then waits until the catalog changes or the
 /// agent's blocking query times out.
 pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
+    // Get the index of the checks before reading the instances. A check that changes during those
+    // reads then ends the wait below, and is not missed.
     let checks_index = fetch(reader, Call::new("GET", CHECKS, "")).await?.index;
     let services = fetch(reader, Call::new("GET", SERVICES, "")).await?;
     let tags_by_service: BTreeMap<String, Option<Vec<String>>> =
@@ -59,6 +61,8 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let sees_nothing = tags_by_service.is_empty() || nodes.is_empty();
     reader.report(sees_nothing.then_some(CatalogError::SeesNothing));
 
+    // If ACLs have filtered the list, a missing node may only be hidden from the token. The cause
+    // `Permissions` tells the receiver not to assume that such a node has left.
     let cause = if services.is_filtered {
         ResetCause::Permissions
     } else {

@@ -71,13 +71,15 @@ impl AnswerMemory {
             )));
         }
 
-        // Reserve more than is needed now, so that the next calls can return early.
+        // Reserve more than is needed now, so that the next calls can return early. The field is
+        // not reset if the reservation fails, so the response must be abandoned after an error.
         self.reserved_bytes = self.used_bytes + ANSWER_BYTES_FREE;
         let reservation = self
             .reservation
             .get_or_insert_with(|| self.budgets.answer_reservation(&self.transfer));
-        // If no other response holds any memory, `grow_alone_to` lets this one exceed the budget.
-        // Otherwise, a response that is larger than the whole budget could never be sent.
+        // `grow_alone_to` succeeds only if no other response holds memory, and then lets this one
+        // exceed the budget. Without that, a response larger than the whole budget could never be
+        // sent. If other responses do hold memory, `grow_to` stays within the budget.
         let has_grown = reservation.grow_alone_to(self.reserved_bytes)
             || reservation.grow_to(self.reserved_bytes);
         if !has_grown {
@@ -133,9 +135,9 @@ impl AnswerMemory {
         /// The memory that each item of a JSON list needs in addition to its JSON: a sort key, and
         /// an entry in the vector of encoded items.
         const PART_BYTES: usize = 128;
-        let start = "[".len();
-        let end = singleton.len().saturating_sub(list_end(self.layout).len());
-        let part = singleton.get(start..end).unwrap_or_default();
+        let item_start = "[".len();
+        let item_end = singleton.len().saturating_sub(list_end(self.layout).len());
+        let part = singleton.get(item_start..item_end).unwrap_or_default();
         // Reserve memory for the item's JSON twice, because it is copied once more when all items
         // are joined into the response body.
         self.add(PART_BYTES + 2 * part.len())?;

@@ -376,6 +376,7 @@ impl Api {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
+        // Clear the flag, so that the error is not explained again if it passes here twice.
         let lacks_leader = std::mem::take(&mut error.lacks_leader);
         if lacks_leader && let Some(cause) = self.why_no_leader().await {
             error.text = messages::no_leader(&cause).into();
@@ -398,16 +399,16 @@ impl Api {
         let pool = &self.membership.lan;
         // `why_alone` says why this agent sees no Tribune server in its gossip pool. That explains
         // the error only if the agent really knows no leader.
-        let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
-        if why_alone.is_none() || self.cluster.contact().known_leader {
+        let Some(why_alone) = pool.why_alone().or_else(|| pool.why_only_consul()) else {
+            return cause;
+        };
+        if self.cluster.contact().known_leader {
             return cause;
         }
-        match (cause, why_alone) {
-            (Some(cause), Some(why_alone)) if self.config.role.server => {
-                Some(format!("{cause}. Also, {why_alone}"))
-            }
+        match cause {
+            Some(cause) if self.config.role.server => Some(format!("{cause}. Also, {why_alone}")),
             // On a client agent, finding no server by gossip fully explains the lack of a leader.
-            (cause, why_alone) => why_alone.or(cause),
+            _ => Some(why_alone),
         }
     }
 }

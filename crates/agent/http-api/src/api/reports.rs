@@ -69,7 +69,9 @@ impl State {
         self.listeners.retain(|_, (listening, seen_at)| {
             // Each request that watches a KV key holds a clone of this `Arc`. So a count above 1
             // means that the client is still watching.
-            if Arc::strong_count(&listening.0) > 1 {
+            // One reference is the list's own. Any other belongs to a request that still watches.
+            let is_watching = Arc::strong_count(&listening.0) > 1;
+            if is_watching {
                 *seen_at = now;
             }
             now < *seen_at + LISTENER_PAUSE_MAX
@@ -139,6 +141,8 @@ impl Reports {
         }
         let is_first_listener = state.listeners_bytes == 0;
         state.listeners_bytes = total_bytes;
+        // The task that sends the report sleeps while there is nothing to report, so wake it. From
+        // then on it checks the report periodically, and finds later listeners by itself.
         if is_first_listener {
             self.changed.notify_one();
         }

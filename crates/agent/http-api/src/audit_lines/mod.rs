@@ -187,6 +187,8 @@ impl AuditedRequest {
     /// Finishes the request, and writes its line to the audit log if it needs one. For a log with
     /// `delivery_guarantee = "enforced"`, this waits until the line is in the file.
     pub async fn end(mut self, status: StatusCode, body: &[u8]) {
+        // A verdict that the handler has noted wins over the one that follows from the response.
+        // `change` is used here only to read the notes.
         let mut handler_verdict = None;
         self.notes.change(|notes| handler_verdict = notes.verdict);
         let verdict = handler_verdict.unwrap_or(verdict_of(&self.method, status, body));
@@ -274,6 +276,7 @@ pub async fn audit_xds(
     let log = &api.security.audit;
     let is_proxy = started == Ok(true);
     let needs_line = log.has_reads || is_proxy;
+    // For HTTP requests, the dispatcher makes this check. An xDS stream does not pass through it.
     if !log.is_on() {
         return Ok(());
     }

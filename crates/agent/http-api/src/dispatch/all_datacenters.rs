@@ -111,7 +111,7 @@ pub(super) async fn read(
         ..Meta::default()
     };
     let is_cached = request.call.params.has("cached");
-    let has_any_answer = replies.iter().any(|(_, reply)| index_of(reply).is_some());
+    let has_any_index = replies.iter().any(|(_, reply)| index_of(reply).is_some());
     let mut bodies = Vec::new();
     let mut missing = Vec::new();
     for (name, reply) in replies {
@@ -122,7 +122,7 @@ pub(super) async fn read(
             }
             // All datacenters have failed, so there is nothing to merge. Return the first
             // datacenter's error to the client.
-            reply if !has_any_answer => return reply,
+            reply if !has_any_index => return reply,
             _ => missing.push(name),
         }
     }
@@ -156,7 +156,10 @@ impl Request {
     }
 
     /// Waits until a datacenter's response may have changed. `known_index` is the index of its last
-    /// response, or `None` if that was an error, in which case this waits for it to recover.
+    /// response.
+    ///
+    /// Without an index, this polls until the handler returns a reply instead of an error. The
+    /// reply's status is not checked, because the caller then asks all datacenters again.
     async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
         if known_index.is_some() {
             // Return even if the blocking query fails, because the merged response must then report
@@ -243,7 +246,8 @@ fn index_sum(replies: &[(String, Result<Reply, HttpError>)]) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// Returns the `X-Consul-Index` of a successful reply, or `None` for an error.
+/// Returns the `X-Consul-Index` of a datacenter's reply. Returns `None` if there is no index to
+/// block on: the request has failed, the status is not 200, or the header is missing.
 fn index_of(reply: &Result<Reply, HttpError>) -> Option<u64> {
     let reply = reply
         .as_ref()

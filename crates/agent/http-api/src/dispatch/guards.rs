@@ -66,8 +66,9 @@ pub fn may_write(api: &Api, client: IpAddr) -> bool {
     if allowed.is_empty() || is_listed(client.to_canonical()) {
         return true;
     }
-    // If the agent listens on `0.0.0.0`, a client of `localhost` may connect from `::1` as well as
-    // from `127.0.0.1`, so the entry for `127.0.0.1` covers both.
+    // A listener that is configured for `0.0.0.0` may be bound to `::`, and then accepts IPv6 too.
+    // A client of `localhost` may thus connect from `::1` as well as from `127.0.0.1`, so the entry
+    // for `127.0.0.1` covers both.
     client == Ipv6Addr::LOCALHOST
         && listens_on_all_ipv4(api)
         && is_listed(Ipv4Addr::LOCALHOST.into())
@@ -82,24 +83,29 @@ fn listens_on_all_ipv4(api: &Api) -> bool {
 
 /// Returns true if `block_endpoints` matches the path, either as it was sent or as the handler will
 /// understand it.
-///
-/// The two can differ in the part after the route's prefix, such as the key after `/v1/kv/`.
-/// Handlers remove dot segments and empty segments from that part, and some read it from the `name`
-/// parameter instead.
 fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
     let blocked = &api.config.http.block_endpoints;
     if blocked.is_empty() {
         return false;
     }
     let sent_path = decode_percent(path.as_bytes()).unwrap_or_default();
+    let effective_path = effective_path(route, call);
+    blocked.iter().any(|prefix| {
+        sent_path.starts_with(prefix.as_bytes()) || effective_path.starts_with(prefix.as_str())
+    })
+}
+
+/// Returns a request's path as its handler will understand it.
+///
+/// This can differ from the sent path in the part after the route's prefix, such as the key after
+/// `/v1/kv/`. Handlers remove dot segments and empty segments from that part, and some read it from
+/// the `name` parameter instead.
+fn effective_path(route: &Route, call: &Call) -> String {
     let raw_suffix = if call.rest.is_empty() {
         call.params.get("name").as_bytes()
     } else {
         &call.rest
     };
     let suffix = String::from_utf8_lossy(&clean(raw_suffix)).into_owned();
-    let effective_path = format!("{}{}", route.pattern, suffix.trim_start_matches('/'));
-    blocked.iter().any(|prefix| {
-        sent_path.starts_with(prefix.as_bytes()) || effective_path.starts_with(prefix.as_str())
-    })
+    format!("{}{}", route.pattern, suffix.trim_start_matches('/'))
 }

@@ -123,14 +123,7 @@ fn find_route(
             };
             return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
         }
-        Matched::Unknown => match crate::serve_ui::below_root(&api.config, &decoded) {
-            Some(rest) => {
-                call.rest = rest.to_vec();
-                let mut routes = api.router.routes.iter().enumerate();
-                routes.find(|(_, route)| route.pattern == UI_PATTERN)
-            }
-            None => None,
-        },
+        Matched::Unknown => ui_route_below_root(api, &decoded, call),
     };
 
     if let Some((route_index, route)) = found {
@@ -145,6 +138,14 @@ fn find_route(
     } else {
         unknown_path(&decoded)
     }))
+}
+
+/// Returns the UI's route and its index, if the UI serves a `path` that no other route matches.
+/// Also sets `call.rest` to the path within the UI.
+fn ui_route_below_root(api: &Api, path: &[u8], call: &mut Call) -> Option<(usize, &'static Route)> {
+    call.rest = crate::serve_ui::below_root(&api.config, path)?.to_vec();
+    let mut routes = api.router.routes.iter().enumerate();
+    routes.find(|(_, route)| route.pattern == UI_PATTERN)
 }
 
 /// Answers a request to a route, and records its start and its end in the audit log.
@@ -251,6 +252,9 @@ fn run<'a>(
 }
 
 /// Runs a handler against the servers of the datacenter `name`. `home` is this agent's own API.
+///
+/// Errors are explained here instead of in `answer_route`, because the cause of a "no leader" error
+/// must come from the other datacenter's API.
 async fn run_remote(
     home: &Arc<Api>,
     name: &str,

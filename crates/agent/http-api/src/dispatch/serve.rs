@@ -62,12 +62,6 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // Writing to a socket evicts our code from the CPU caches. So a busy thread is faster if it
-    // first handles many requests, and then writes all of their responses. To achieve that, a
-    // non-blocking GET yields to the runtime just before its response is written (see below).
-    //
-    // Other requests finish in groups anyway: Raft commits writes in batches, and one change wakes
-    // many blocking queries.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = if body.is_end_stream() {
         None
@@ -109,8 +103,9 @@ fn respond(
                 if is_short_target {
                     answering.await
                 } else {
-                    // This request has reserved memory for its long URL. Abort it if the memory
-                    // budget takes that memory back for other requests.
+                    // This request has reserved memory for its long URL. `gives_way` completes if
+                    // the memory budget takes that memory back for other requests, which aborts
+                    // this one.
                     tokio::select! {
                         reply = &mut answering => reply,
                         () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
@@ -128,7 +123,9 @@ fn respond(
         if !reply.reserve(&api.budgets.answers, &transfer).await {
             reply = HttpError::busy(ANSWERS_BUSY).into();
         }
-        // The connection cannot be reused while a part of the request body is unread.
+        // The connection cannot be reused while a part of the request body is unread. `is_at_end`
+        // discards the rest of the body, and leaves that to a task in `lingering` if it cannot
+        // finish now.
         if let Some(incoming) = incoming
             && !incoming.is_at_end(&api.router.lingering).await
         {
@@ -136,6 +133,12 @@ fn respond(
                 .headers
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        // Yield to the runtime before the response to a non-blocking GET is written. Writing to a
+        // socket evicts our code from the CPU caches, so a busy thread is faster if it first
+        // handles many requests, and then writes all of their responses.
+        //
+        // Other requests finish in groups anyway: Raft commits writes in batches, and one change
+        // wakes many blocking queries.
         if is_plain_read {
             rounds::before_write().await;
         }

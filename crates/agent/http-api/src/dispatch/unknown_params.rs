@@ -82,7 +82,8 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         return Ok(());
     }
 
-    // A write and its dry run get the same `route`, so that the same rules apply to both.
+    // Remove the start of the pattern, so that the same rules apply to a write and its dry run. For
+    // example, `/v1/kv/` and `/v1/dry-run/kv/` both become the route `/kv/`.
     let route = pattern
         .strip_prefix("/v1/dry-run")
         .or(pattern.strip_prefix("/v1"))
@@ -119,8 +120,8 @@ fn known_params(
         "/kv-limits/" => &["history", "age", "bytes", "all"],
         "/kv-push/" if is_delete => &["id"],
         "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
-        // This arm is for `/v1/dry-run/snapshot`, which only Tribune has. The next arm is for
-        // `/v1/snapshot`.
+        // Two patterns become `/snapshot`: `/v1/dry-run/snapshot`, which only Tribune has, and
+        // Consul's `/v1/snapshot`.
         "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
         "/snapshot" => &["report", "save", "standby", "above"],
         "/snapshot/acl" => &["report", "save"],
@@ -139,8 +140,8 @@ fn known_params(
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
-            // The KV handler only tests whether these parameters are present. All but `history` can
-            // take an index, so for them `0` does not mean false.
+            // The KV handler only tests whether `history`, `at`, `diff` and `applied` are present.
+            // The last three can take an index, so for them `0` does not mean false.
             let is_index_zero = name != "history" && params.get(name) == "0";
             if !is_index_zero && params.is_off(name) {
                 params.remove(name);

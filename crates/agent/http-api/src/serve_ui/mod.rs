@@ -156,7 +156,8 @@ async fn index_page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     // All placeholders are replaced in one pass, so that inserted data is never mistaken for one.
     let mut html = String::new();
     for (position, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
-        // A placeholder has the form `%%name%%`, so every second part is a name.
+        // A placeholder has the form `%%name%%`, so every second part is a name. The known names
+        // are matched by their text alone. An unknown placeholder gets its `%%` back.
         let is_placeholder = position % 2 == 1;
         match part {
             "base" => html.push_str(base),
@@ -174,7 +175,9 @@ async fn index_page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
 pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
     let prefix = proxy_prefix(config, call);
     let content_path = &config.ui.content_path;
-    if content_path.starts_with(&format!("{prefix}/")) {
+    // The configured path may already include the proxy's prefix, which must not appear twice.
+    let includes_prefix = content_path.starts_with(&format!("{prefix}/"));
+    if includes_prefix {
         content_path.clone()
     } else {
         format!("{prefix}{content_path}")

@@ -77,8 +77,9 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .read(list_tokens, Read::of(&call.caller))
         .await?;
 
-    // Many tokens have the same relevant grants, so the decision is cached for each set of grants.
-    // The cache holds the reason for allowing, or `None` for a denial.
+    // Compiling a token's rules is needed only once for all tokens that have the same relevant
+    // policies, roles and identities. This maps each such list to the reason for allowing, or to
+    // `None` for a denial.
     let mut reason_by_grants = HashMap::new();
     let mut allowed = Vec::new();
     for token in unexpired(&tokens) {
@@ -138,12 +139,12 @@ impl<'a> RelevantGrant<'a> {
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let accessor = call.params.find("accessor").unwrap_or(ANONYMOUS_ID);
-    let rules = rules_of(&api, &call.caller, accessor).await?;
+    let granted = rules_of(&api, &call.caller, accessor).await?;
     // Wait for the agents' next periodic report, so that the counts include all requests so far.
     tokio::time::sleep(REPORT_INTERVAL * 3 / 2).await;
     let outcome = api
         .cluster
-        .signal(Signal::Usage(rules.accessor), call.caller)
+        .signal(Signal::Usage(granted.accessor), call.caller)
         .await?;
     let reports = if let SignalOutcome::Usage(reports) = outcome {
         reports
@@ -163,7 +164,8 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .collect();
     used_rules.order();
     used_rules.dedup();
-    let authorizer = Authorizer::new(&rules.policies, rules.allows_by_default);
+    let authorizer = Authorizer::new(&granted.policies, granted.allows_by_default);
+    // Suggest a policy that grants only what the token has actually used.
     let minimal_rules = authorizer.narrowed_to(&used_rules);
     let uses = all_uses().map(|(report, used)| Use {
         node: report.node.to_string(),
@@ -228,6 +230,8 @@ fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     }
 }
 
+/// Compiles a token's rules into permissions. Only the rules are at hand, and not the token's
+/// secret, so the anonymous caller stands in for its owner.
 fn permissions_from(api: &Api, rules: TokenRules) -> Permissions {
     api.security
         .access

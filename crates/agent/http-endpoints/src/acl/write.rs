@@ -41,6 +41,8 @@ fn prepare_new_row(row: &mut AclRow, kind: AclKind) -> Result<(), HttpError> {
         Details::Token(token) if token.secret.is_empty() => token.secret = new_id().as_str().into(),
         _ => {}
     }
+    // A client may choose a token's accessor id, and an auth method's id is the name that the
+    // client has given it. Other rows get a generated id.
     let may_choose_id = matches!(row.details, Details::Token(_) | Details::Method(_));
     if row.id.is_empty() {
         row.id = new_id();
@@ -109,8 +111,9 @@ pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     let mut id = id_of(&call, kind)?;
     // Some clients identify the token to delete by its secret. If `id` is not an accessor id,
     // authenticate with it, and ask which token it belongs to.
-    if kind == AclKind::Token
-        && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
+    let may_be_secret =
+        kind == AclKind::Token && matches!(find(&api, &call.caller, kind, &id).await, Ok(None));
+    if may_be_secret
         && let Ok(tokens_with_secret) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
     {
         id = tokens_with_secret

@@ -92,9 +92,14 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Handles `force-leave`, which removes a failed agent from the gossip pool and, if it is a server,
 /// from the Raft cluster. An agent that is still running stays.
 ///
+/// The node is first removed from the WAN pool. Then the first of these places that knows the node
+/// handles it: the LAN pool, the Raft servers, the catalog. The request fails only if the name is
+/// found nowhere, or a removal fails.
+///
 /// Source: Consul's behaviour, as recorded in transcripts/agent/node.txt; Consul 2.1 documentation,
 /// "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // Unlike `join`, this endpoint reads the value of `wan`, so `wan=false` turns it off.
     let is_wan_only = call
         .params
         .find("wan")
@@ -178,6 +183,8 @@ async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpErr
     loop {
         let outcome = operator::let_leave(api, call, raft_id, reason).await?;
         let is_refused = matches!(outcome, Outcome::Flag(false));
+        // Also stop if the server is no longer listed, since it can leave between two attempts, or
+        // if it is this agent, which is evidently still running.
         if !is_refused || Instant::now() >= deadline || !is_other_server(api, name).await {
             return Ok(());
         }

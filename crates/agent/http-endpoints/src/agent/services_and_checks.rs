@@ -138,6 +138,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         })?;
         permissions.require(Resource::Service.read(&found.service))?;
         let mut response = agent_service(&found, &api.config.node.datacenter);
+        // Merge the central proxy defaults into `response` now. The returned task is awaited only
+        // below, and completes when those defaults may have changed.
         let defaults_change =
             proxy::add_defaults(&api, &call.caller, &permissions, &mut response).await;
         let hash = content_hash(&response);
@@ -204,6 +206,9 @@ async fn apply_change(
     request: Request,
 ) -> Result<Reply, HttpError> {
     let permissions = access::permissions(api, caller).await?;
+    // A session ends if a check that it depends on becomes critical or is removed. Registering can
+    // do that too, because it may replace existing checks. Maintenance mode only adds or removes
+    // its own check.
     let may_end_sessions = match &request {
         Request::UpdateTtl(update) => update.status == CheckStatus::Critical,
         Request::Maintain { .. } => false,

@@ -40,7 +40,8 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// The cache slot in which a query result keeps the JSON of most catalog endpoints.
+/// A query result caches its JSON in numbered slots, one for each way of presenting it. This slot
+/// is for most catalog endpoints.
 const CATALOG_SLOT: usize = 0;
 /// The cache slot for the JSON of the health endpoints, which encode the same query result
 /// differently from the catalog endpoints.
@@ -351,7 +352,7 @@ impl<'a, T: Default> Read<'a, T> {
         let layout = self.api.layout(&self.call.params);
         // A query result never drops JSON that it has cached, so the rows are not needed then.
         let has_cached_json = shared.is_encoded(plain_form(slot, layout));
-        let pieces = if has_cached_json {
+        let pieces_to_encode = if has_cached_json {
             Vec::new()
         } else {
             self.with_rows(&shared, |rows| {
@@ -362,7 +363,7 @@ impl<'a, T: Default> Read<'a, T> {
             shared: shared.clone(),
             slot,
             layout,
-            pieces,
+            pieces: pieces_to_encode,
         };
         let reply = list.reply(self.api, &self.call.transfer).await?;
         Ok(self.finish(&shared, reply))

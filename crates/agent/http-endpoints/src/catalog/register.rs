@@ -39,6 +39,9 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // Deregistering can end sessions, and so delete the keys that they lock. `write_of_keys` adds
+    // the details for the history of those keys, and also refuses namespaces and partitions. The
+    // datacenter comes from the request body instead of the URL.
     let write = Write {
         datacenter: None,
         ..options::write_of_keys(&call, &api.config)?
@@ -87,6 +90,8 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
             if !has_critical_check && !may_rename_node {
                 return None;
             }
+            // The new name is enough for a rename: it selects the sessions that were ended by a
+            // write to that node, wherever those sessions were.
             &register.node.node
         }
         CatalogCommand::Deregister(deregister) => &deregister.node,

@@ -71,6 +71,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query = FeedQuery {
         topics,
         after,
+        // This is true only for a client agent's cache, which needs another form of batch.
         is_for_view: false,
     };
     let first_batch = feed_streams::read(&*api.cluster, query.clone(), read).await?;
@@ -168,19 +169,19 @@ impl Feed {
     }
 
     /// Prepares a batch of changes for this client, and stores it in `self.sending`.
-    async fn start_sending(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
-        let batch_bytes = shared.rows().map(Row::bytes).sum::<usize>();
+    async fn start_sending(&mut self, changes: Rows<Batch>) -> Result<(), HttpError> {
+        let batch_bytes = changes.rows().map(Row::bytes).sum::<usize>();
         let values = self.values;
         let translates = self.api.translates_addresses();
         let is_same_for_all_clients = self.filters.is_none() && !translates;
-        let is_small_change = shared.snapshot.is_none() && batch_bytes <= SHARED_BYTES_MAX;
+        let is_small_change = changes.snapshot.is_none() && batch_bytes <= SHARED_BYTES_MAX;
         if is_same_for_all_clients && is_small_change {
             // Cache the encoded changes for other clients. Each choice of `values` gives different
             // bytes, so each has its own cache slot.
             let cache_slot = values as usize;
-            let encoded = shared
+            let encoded = changes
                 .shared()
-                .encoded(cache_slot, |_: &_| encode_whole(&shared, values).into());
+                .encoded(cache_slot, |_: &_| encode_whole(&changes, values).into());
             self.sending = Some(Sending::Whole(encoded));
             return Ok(());
         }
@@ -192,9 +193,9 @@ impl Feed {
             .reserve_answer(&self.transfer, reserved_bytes)
             .await?;
         let mut batch = match self.filters.clone() {
-            None => Batch::clone(&shared),
+            None => Batch::clone(&changes),
             Some(filters) => {
-                let work = async move { events::filtered(&shared, &filters) };
+                let work = async move { events::filtered(&changes, &filters) };
                 self.api.long_work.run(work).await??
             }
         };
@@ -235,6 +236,8 @@ impl Feed {
                 part.into()
             }
         };
+        // A part ends only when it is full or the batch is used up. So nothing is pending after an
+        // empty part.
         (!part.is_empty()).then_some(part)
     }
 }

@@ -38,7 +38,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     if call.params.is_on("failed") {
         return show_failed(api, call).await;
     }
-    let target = target(call);
+    let wanted_keys = target(call);
     // A bare `?applied` has an empty value, which is not a number.
     let has_index = !call.params.get("applied").is_empty();
     let wanted_index = if has_index {
@@ -58,9 +58,9 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     };
     let followers = api
         .cluster
-        .read(query::followers(target.key.clone()), read.clone())
+        .read(query::followers(wanted_keys.key.clone()), read.clone())
         .await?;
-    let reports = reports(api, &target.key, &call.caller).await?;
+    let reports = reports(api, &wanted_keys.key, &call.caller).await?;
     // The client wants to know which nodes have applied the `written_count` keys that it wrote at
     // `index`. Check whether somebody has overwritten any of those keys since.
     //
@@ -70,17 +70,18 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     if let Some((index, written_count)) = wanted_index.zip(number(call, "written")?) {
         match api
             .cluster
-            .read(query::intact_keys(target.key.clone(), Index(index)), read)
+            .read(
+                query::intact_keys(wanted_keys.key.clone(), Index(index)),
+                read,
+            )
             .await
         {
-            // The HTTP client wrote some KV keys at `index`, and asks which nodes have applied that
-            // write. Each node reports the index at which it last read the keys. `goal` says which
-            // of those indexes count.
-            //
             // `intact_count` is the number of the client's keys that nobody has overwritten so far.
             // If that is all of them, a node that has read at `index` or later has the client's
             // values. Otherwise a later read may have returned another writer's values, so only a
             // read at exactly `index` counts.
+            //
+            // This goal replaces the one chosen above, even if the request also has `push`.
             Ok(intact_count) => {
                 let written = Written {
                     index,
@@ -105,8 +106,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             progress(follower, report, goal)
         });
     let listeners = reports.iter().flat_map(|held| &held.report.listeners);
-    let listeners =
-        listeners.filter(|listener| listener.follows(target.key.as_bytes(), target.is_prefix));
+    let listeners = listeners
+        .filter(|listener| listener.follows(wanted_keys.key.as_bytes(), wanted_keys.is_prefix));
     let body = Applied {
         nodes: nodes.collect(),
         listeners: listeners.cloned().collect(),
@@ -128,10 +129,9 @@ async fn show_failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    // Each element of `reports` lists one node's failed attempts to sync a KV prefix to files or a
-    // program. Keep a failure only if its prefix contains the requested prefix, or lies within it.
-    // No ACL filtering is needed here, because the server has already removed what the caller may
-    // not read.
+    // Keep a node's failure only if its prefix contains the requested prefix, or lies within it.
+    // `keep` can also filter by ACLs, but the server has already removed what the caller may not
+    // read, so it is given all permissions.
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
     let body = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),

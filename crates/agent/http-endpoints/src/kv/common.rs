@@ -131,6 +131,9 @@ pub(super) async fn propose(
 /// Performs a dry run of a multi-key write, or of reverting keys to earlier values, and returns
 /// what would change. If the write would be refused, returns the error that the real request would
 /// get.
+///
+/// The exception is a cluster with servers that are too old: a dry run then gets 501, whereas the
+/// real request gets 500.
 pub(super) async fn try_out(
     api: &Api,
     trial: DryRunRequest,
@@ -140,14 +143,16 @@ pub(super) async fn try_out(
         .cluster
         .read(query::kv_trial(trial), read_before(write))
         .await;
-    // A dry run is sent as a read-only query. The outer `Result` says whether that query succeeded,
-    // and the inner one whether the simulated write would succeed.
-    match found.as_deref() {
-        Err(ClusterError::UnknownRequest) | Ok(Err(Refusal::Level { .. })) => {
-            Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION))
-        }
-        Err(error) => Err(error.clone().into()),
-        Ok(changes) => changes.clone().map_err(refused),
+    let too_old = || HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION);
+    // A dry run is sent as a read-only query, whose result says how the write would end.
+    let outcome = match found.as_deref() {
+        Ok(outcome) => outcome,
+        Err(ClusterError::UnknownRequest) => return Err(too_old()),
+        Err(error) => return Err(error.clone().into()),
+    };
+    match outcome {
+        Err(Refusal::Level { .. }) => Err(too_old()),
+        changes => changes.clone().map_err(refused),
     }
 }
 

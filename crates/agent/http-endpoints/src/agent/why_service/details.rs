@@ -81,11 +81,14 @@ impl DetailedWhy {
         let on_same_nodes = endpoints
             .iter()
             .filter(|endpoint| nodes.contains(&endpoint.node.node));
-        // Health is ordered from worst to best, so the lowest sidecar is the least healthy one.
+        // Keep only the least healthy sidecar of each destination, so that the lookups below stay
+        // fast. Health is ordered from worst to best, so that is the lowest one.
         let sidecars = Sidecars::new(on_same_nodes.map(|endpoint| (&*endpoint.service, endpoint)))
             .keep_lowest_by(|sidecar| instance_health(sidecar));
         let mut instances = Vec::with_capacity(rows.len());
         for (instance, row) in why.instances.into_iter().zip(rows) {
+            // An instance can still match two sidecars: one that names the instance, and one that
+            // names only its service.
             let worst_sidecar = sidecars
                 .of(&row.service)
                 .min_by_key(|sidecar| instance_health(sidecar));
