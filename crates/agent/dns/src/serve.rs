@@ -255,7 +255,7 @@ async fn serve_connection(
                     let _ = answers.send(bytes).await;
                 }
                 // The answer needs the cluster or a recursor, so a separate task waits for it.
-                response => {
+                response @ (Response::Forward(_) | Response::Missing(_)) => {
                     if waiting_tasks.len() >= PIPELINED_MAX {
                         waiting_tasks.join_next().await;
                     }
