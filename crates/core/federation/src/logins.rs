@@ -1,11 +1,12 @@
 //! Revokes the global tokens of logins in all datacenters. A login creates a token through an auth
-//! method. A global token belongs to the primary datacenter, and the secondaries replicate it.
+//! method. A global token belongs to the primary datacenter, and the secondaries replicate it. This
+//! code runs in a secondary ("here"), and handles two directions:
 //!
-//! A secondary may remove such a token while the primary still has it: either the secondary deletes
-//! the auth method that issued the token, or it served a logout while it was the primary. The
-//! secondary records this difference as a `Conflict`, whose field `other` is the primary's token,
-//! and keeps asking the primary to delete the token. When the primary deletes an auth method, a
-//! secondary also drops those tokens of the method that the primary no longer has.
+//! - Revoked here: the secondary deletes the auth method that issued a token, or it served a logout
+//!   while it was the primary. It records a `Conflict`, whose field `other` is the primary's token,
+//!   and keeps asking the primary to delete that token (`revocations`).
+//! - Revoked there: the primary deletes one of its own auth methods, and reports that with its
+//!   other changes. The secondary drops the method's tokens (`tokens_of_methods_deleted_there`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,12 +21,10 @@ use tribune_state::replication::{
 
 use crate::ServerContext;
 
-/// When a secondary datacenter revokes global login tokens, it asks the primary to delete them too,
-/// so that they stop working everywhere. This is the maximum number of tokens in one such batch.
+/// The maximum number of revoked tokens that a secondary asks the primary to delete in one batch.
 const REVOCATIONS_MAX: usize = 256;
-/// When a secondary datacenter has revoked global tokens, it asks the primary to delete them too.
-/// This is the timeout of that request. It is short, because the task that sends the request also
-/// replicates ACLs, and cannot do so while it waits.
+/// The timeout of the request that asks the primary to delete revoked tokens. It is short, because
+/// the task that sends the request also replicates ACLs, and cannot do so while it waits.
 pub const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// An auth method was deleted, but some of the tokens that it issued may still work. Each variant
@@ -152,10 +151,10 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        // Each datacenter has its own auth methods, so a token that was created elsewhere came from
-        // a different method, even if the name matches. Select only tokens that the primary
-        // created. If a token's origin is unknown, select it too, which is safer than leaving a
-        // revoked token valid.
+        // The deleted auth method was the primary's, so select only tokens that the primary
+        // created. A token that was created elsewhere came from that datacenter's own method, even
+        // if the name matches. If a token's origin is unknown, select it too, which is safer than
+        // leaving a revoked token valid.
         let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
         // This loop also visits policies, roles and ordinary tokens. They are never selected,
         // because `row.method()` names an auth method only for a token that was created by a login.

@@ -32,7 +32,7 @@ pub(crate) struct Parts {
     revision: Index,
     /// A random id that is put into every command in `commands`. It lets the state machine tell
     /// these commands apart from those of another attempt to store replicated changes.
-    plan_id: u64,
+    attempt_id: u64,
     /// Replicated changes are split across several Raft commands, which are numbered from 0. This
     /// is the number for the next command.
     next_number: u64,
@@ -46,37 +46,36 @@ impl Parts {
         Parts {
             scope: scope.clone(),
             revision,
-            plan_id: context.random,
+            attempt_id: context.random,
             next_number: 0,
             commands: Vec::new(),
         }
     }
 
-    /// Splits `changes` into Raft commands, and appends those to `self.commands`.
+    /// Splits `changes` into parts, and appends one Raft command for each to `self.commands`.
     ///
-    /// The state machine can collect the changes of several commands in a buffer, and apply them
-    /// all at once. `end` says what it must do when it reaches the last of the new commands: leave
-    /// the changes in the buffer, apply them, or apply them and also record how far replication has
-    /// got.
+    /// `end` says what the state machine does at the last part: apply the changes, or apply them
+    /// and also record how far replication has got. It should not be `PartEnd::Hold`, because the
+    /// size of a group is counted only within one call.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
-        let mut batches = batches(changes).into_iter().peekable();
+        let mut parts = batches(changes).into_iter().peekable();
         let mut group_rows = 0;
         let mut group_bytes = 0;
-        while let Some(batch) = batches.next() {
-            let is_last = batches.peek().is_none();
+        while let Some(part) = parts.next() {
+            let is_last = parts.peek().is_none();
             if is_last {
-                self.push(batch, end);
+                self.push(part, end);
                 return;
             }
-            group_rows += batch.len();
-            group_bytes += encoded_bytes(&batch);
+            group_rows += part.len();
+            group_bytes += encoded_bytes(&part);
             let is_group_full = group_rows > PUSH_KEYS_MAX || group_bytes > GROUP_BYTES_MAX;
             if is_group_full {
                 group_rows = 0;
                 group_bytes = 0;
-                self.push(batch, PartEnd::Apply);
+                self.push(part, PartEnd::Apply);
             } else {
-                self.push(batch, PartEnd::Hold);
+                self.push(part, PartEnd::Hold);
             }
         }
         // We get here only if there were no changes to store. Still add one empty Raft command,
@@ -88,7 +87,7 @@ impl Parts {
         let part = PlanPart {
             scope: self.scope.clone(),
             revision: self.revision,
-            plan: self.plan_id,
+            plan: self.attempt_id,
             number: self.next_number,
             changes,
             end,

@@ -765,9 +765,10 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // Other datacenters recognize two rows as conflicting by their different `branch`
-            // numbers, and here the numbers are equal. So our row needs a new number if the
-            // source's row comes from a write that we are rejecting for the first time.
+            // We keep our row instead of the source's, but both have the same `branch` number. That
+            // number is a mark in a row's version, and other datacenters see a conflict only if the
+            // marks differ. So pick a new number if the source's write is new to us. A write that
+            // we have seen before was already dealt with when it first arrived.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }

@@ -187,7 +187,8 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     // so that all datacenters agree on one primary.
     accepted.is_some_and(|accepted| {
         let replaces_same_primary = !accepted.former.is_disjoint(&claim.former);
-        accepted.primary == context.primary() && replaces_same_primary
+        let names_current_primary = accepted.primary == context.primary();
+        names_current_primary && replaces_same_primary
     })
 }
 
@@ -253,9 +254,10 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
 
 /// Adds hashes of ACL token secrets to `claim`, to show that it is not forged.
 ///
-/// Each receiver looks for a token that it trusts, such as the one with which it replicates. We
-/// know only that replication needs `acl:read`, so we hash our own replication token and then the
-/// global tokens with `acl:read`, up to `PROOFS_MAX` in all.
+/// A receiver accepts the hash of its own replication token, which may have only `acl:read`, or of
+/// a token with `acl:write` (see `proves_a_secret`). We do not know the receivers' replication
+/// tokens. So we hash our own, and then the global tokens with `acl:read`, up to `PROOFS_MAX` in
+/// all.
 fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut candidates: Vec<_> = tokens
@@ -270,6 +272,8 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     // datacenters most likely replicate with: those with the templated policy
     // `tribune/replication`. The key is negated because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
+    // This is the configured replication token or, without one, the token that the accepted claim
+    // names.
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);
     let secrets = std::iter::once(own_token.expose())

@@ -3,8 +3,9 @@
 //! every packet, and are also sent on their own to a few nodes in each gossip interval. The number
 //! of retransmissions grows with the logarithm of the pool's size.
 //!
-//! A *broadcast* is a message that every node should get, and its `Topic` sets its priority. A
-//! *part* is one encoded message in a packet, where it takes `PART_BYTES` more for its length.
+//! A *broadcast* is a message that every node should get. Its `Topic` sets its priority, from the
+//! highest to the lowest: `Liveness`, `Intent`, `EventOrQuery`, `OldLiveness`. A *part* is one
+//! encoded message in a packet, where it takes `PART_BYTES` more for its length.
 
 use std::net::SocketAddr;
 
@@ -38,13 +39,12 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
 }
 
 /// Sends queued broadcasts in dedicated packets, rather than piggybacked on probes. Broadcasts
-/// whose `Topic` is declared after `last_topic` are left out. The caller uses this to avoid wasting
-/// user events on a node that has left the pool.
-fn send_broadcasts(state: &mut State, to: SocketAddr, last_topic: Topic) {
+/// whose topic ranks below `lowest_priority` are left out.
+fn send_broadcasts(state: &mut State, to: SocketAddr, lowest_priority: Topic) {
     let capacity = packet_capacity(state);
     let mut parts = Vec::new();
     let mut free_bytes = capacity;
-    for part in take_broadcasts(state, PACKETS_MAX * capacity, last_topic) {
+    for part in take_broadcasts(state, PACKETS_MAX * capacity, lowest_priority) {
         let bytes = part.len() + PART_BYTES;
         if bytes > free_bytes {
             send_packet(state, to, std::mem::take(&mut parts));
@@ -121,23 +121,21 @@ pub(crate) fn on_due(state: &mut State) {
     {
         // The member list may show this node as left although the node never announced that, for
         // example after an operator ran `force-leave`. It has probably stopped. Each user event is
-        // sent only a few times, so do not waste one of those on it. Do send it the messages about
-        // membership, so that it can refute its removal if it is still running.
-        //
-        // `last_topic` is the least important kind of message to send. Every kind up to
-        // `Topic::Intent` is about membership.
-        let last_topic = if state.members.has_left(&name) {
+        // sent only a few times, so do not waste one of those on it. Do send it liveness messages
+        // and intents, so that it can refute its removal if it is still running.
+        let is_listed_as_left = state.members.has_left(&name);
+        let lowest_priority = if is_listed_as_left {
             Topic::Intent
         } else {
             Topic::LAST
         };
-        send_broadcasts(state, address, last_topic);
+        send_broadcasts(state, address, lowest_priority);
     }
 }
 
 /// Returns the queued broadcasts that fit into `free_bytes`. Each leaves the queue once it has been
 /// sent often enough.
-fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> Vec<Vec<u8>> {
+fn take_broadcasts(state: &mut State, free_bytes: usize, lowest_priority: Topic) -> Vec<Vec<u8>> {
     let other_nodes = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
     // The number of decimal digits in the pool size stands in for its base-10 logarithm.
     let digits = (other_nodes + 1).ilog10() + 1;
@@ -147,7 +145,7 @@ fn take_broadcasts(state: &mut State, free_bytes: usize, last_topic: Topic) -> V
     // reach. So allow at least one send for each other node, as long as that is no more than `2 *
     // multiplier`.
     let sends_max = (multiplier * digits).max(other_nodes.min(2 * multiplier));
-    state.broadcasts.take(free_bytes, last_topic, |topic| {
+    state.broadcasts.take(free_bytes, lowest_priority, |topic| {
         // An `OldLiveness` message says that a node is alive, which we learned in a push/pull
         // exchange. Most nodes probably know that already, so this message is retransmitted fewer
         // times than other broadcasts.

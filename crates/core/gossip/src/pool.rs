@@ -242,19 +242,24 @@ impl Pool {
         if lateness > LATE_MAX {
             // This process was probably paused. Keep the pause from counting towards any timeout.
             self.clock_offset += lateness;
-            let deadline = self.state.timers.next().unwrap_or_default();
-            if deadline > self.postponed_deadline {
-                // Postpone the overdue timer, so that replies waiting in the socket are read first.
-                // Do this only once per timer, or a constantly overloaded machine would never
-                // detect a failure.
-                self.clock_offset += self.state.timing.probe_timeout;
-                self.postponed_deadline = deadline;
-            }
+            self.postpone_overdue_timer();
         }
         if lateness > PAUSE_NOTICED {
             self.state.notice(Notice::Paused(lateness));
         }
         self.state.now = self.state.now.max(now.saturating_sub(self.clock_offset));
+    }
+
+    /// Holds the pool's clock back by one more probe timeout after a pause, so that replies waiting
+    /// in the socket are read before the overdue timer fires. This happens only once per timer, or
+    /// a constantly overloaded machine would never detect a failure.
+    fn postpone_overdue_timer(&mut self) {
+        // Both deadlines are in the pool's own time, so a change of `clock_offset` moves neither.
+        let deadline = self.state.timers.next().unwrap_or_default();
+        if deadline > self.postponed_deadline {
+            self.clock_offset += self.state.timing.probe_timeout;
+            self.postponed_deadline = deadline;
+        }
     }
 }
 
@@ -329,6 +334,7 @@ fn on_message(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), W
 
 /// Announces on behalf of the member `name` that it leaves. Such a message is a "leave intent".
 fn force_leave(state: &mut State, name: &str, prune: bool) {
+    // The Lamport clock gives odd times to leaves and even times to joins, so that they never tie.
     let is_leaving = true;
     let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {

@@ -2,6 +2,8 @@
 //! the time, so a single node with a bad connection seldom declares others dead. A suspicion never
 //! waits for a confirmation from a node that is not answering itself.
 //!
+//! The *accusers* are the node that raised the suspicion and the nodes that have confirmed it.
+//!
 //! Source: Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness for More Accurate Failure
 //! Detection", 2018, section IV.B.
 
@@ -28,11 +30,7 @@ pub(crate) struct Suspicion {
 impl Suspicion {
     /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
-        // `confirmations_max` is how many other nodes must confirm the suspicion to reduce its
-        // timeout to the minimum. It has no setting of its own, and is two less than the setting
-        // `suspicion_mult`.
-        let confirmations_max =
-            usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default();
+        let confirmations_max = confirmations_for_minimum(timing);
         let timeout_min =
             timing.probe_interval.mul_f64(pool_size_factor(nodes)) * timing.suspicion_mult;
         let timeout_max = timeout_min * timing.suspicion_max_mult;
@@ -81,21 +79,29 @@ impl Suspicion {
         self.confirmations_max = 0;
     }
 
-    /// Returns the time at which the suspect is declared dead unless it answers. `witnesses` is the
-    /// number of live nodes that could still confirm the suspicion.
-    pub fn deadline(&self, witnesses: usize) -> Duration {
-        let possible_accusers = self.accusers.len() + witnesses;
-        let accusers_max = possible_accusers.min(self.accusers_wanted());
-        if accusers_max <= 1 {
+    /// Returns the time at which the suspect is declared dead unless it answers.
+    /// `possible_confirmations` is the number of live nodes that could still confirm the suspicion.
+    pub fn deadline(&self, possible_confirmations: usize) -> Duration {
+        let possible_accusers = self.accusers.len() + possible_confirmations;
+        // Do not wait for more accusers than the pool can provide.
+        let awaited_accusers = possible_accusers.min(self.accusers_wanted());
+        if awaited_accusers <= 1 {
             return self.started_at + self.timeout_min;
         }
         // The timeout falls logarithmically: `progress` is 0 with one accuser, and 1 with
-        // `accusers_max` of them.
-        let progress = to_f64(self.accusers.len()).ln() / to_f64(accusers_max).ln();
+        // `awaited_accusers` of them.
+        let progress = to_f64(self.accusers.len()).ln() / to_f64(awaited_accusers).ln();
         let reduction_max = self.timeout_max.saturating_sub(self.timeout_min);
         let reduction = reduction_max.mul_f64(progress.min(1.0));
         self.started_at + self.timeout_max.saturating_sub(reduction)
     }
+}
+
+/// Returns how many confirmations reduce a suspicion's timeout to its minimum. The number has no
+/// setting of its own, and is derived from `suspicion_mult`. With a `suspicion_mult` of 4, serf's
+/// agents were measured to need two confirmations, and this formula gives the same.
+fn confirmations_for_minimum(timing: &Timing) -> usize {
+    usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default()
 }
 
 /// Returns the factor by which suspicions last longer in a large pool, where gossip is slower. The

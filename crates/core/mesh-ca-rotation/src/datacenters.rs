@@ -73,8 +73,9 @@ impl RootReport {
         }
     }
 
-    /// Returns the datacenters, other than `except`, that may not have received the primary's
-    /// active root yet. `self` must come from the primary datacenter.
+    /// Returns the datacenters, other than `except`, that have not confirmed the primary's active
+    /// root yet. `self` must come from the primary datacenter. This goes by the primary's ledger,
+    /// whereas `lags_behind` goes by a datacenter's own report.
     pub fn lagging_except(&self, except: &str) -> Vec<String> {
         let mut lagging = self.datacenters.clone();
         lagging.retain(|name, root| name != except && *root != self.active);
@@ -112,7 +113,7 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
 pub struct Enrollment {
     /// The datacenters that this leader has seen in the CA's ledger. If one of them is missing from
     /// the ledger, an operator must have removed it.
-    enrolled: BTreeSet<String>,
+    seen_in_ledger: BTreeSet<String>,
 }
 
 impl Enrollment {
@@ -126,16 +127,16 @@ impl Enrollment {
         if !context.has_ledger() || !context.has_mesh {
             return Vec::new();
         }
-        self.enrolled.retain(|name| wan.all.contains(name));
+        self.seen_in_ledger.retain(|name| wan.all.contains(name));
         let mut commands = Vec::new();
         for name in &wan.all {
             if context.ledger().datacenters.contains_key(name) {
-                self.enrolled.insert(name.clone());
+                self.seen_in_ledger.insert(name.clone());
                 continue;
             }
             // Respect an operator's removal of a datacenter, unless it is alive and may therefore
             // still depend on our roots.
-            let was_removed_by_operator = self.enrolled.contains(name);
+            let was_removed_by_operator = self.seen_in_ledger.contains(name);
             if wan.alive.contains(name) || !was_removed_by_operator {
                 let confirmed_root = None;
                 commands.push(put_datacenter(name, confirmed_root));
@@ -155,8 +156,8 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     let mut commands = Vec::new();
     for (name, report) in reports {
         let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
-        // A datacenter that has the mesh disabled, or runs a separate mesh, does not lag behind,
-        // and is recorded as having our root too. It never verifies our certificates, and waiting
+        // Stop waiting for a datacenter once it has our root, but also if it has the mesh disabled
+        // or runs a separate mesh. Such a datacenter never verifies our certificates, and waiting
         // for it would block root rotations forever.
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put_datacenter(name, own_report.active.clone()));

@@ -19,26 +19,20 @@ use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The Raft state stores how much longer each CA root must stay trusted, and the leader
-/// periodically subtracts the time that has passed. This is the longest period between two
-/// subtractions. A new leader starts measuring afresh, so an election extends the trust by at most
-/// this much.
+/// The longest time between two subtractions from a root's hold, its remaining time of trust. A new
+/// leader starts measuring afresh, so an election extends a hold by at most this much.
 const STEP_MS_MAX: u64 = 3_600_000;
 /// Once a CA root must stay trusted for only this much longer, the leader waits out the remaining
 /// time and sets it to zero. Until then, the leader subtracts only a fraction of the remaining time
 /// in each update, which would never reach zero.
 const LAST_STEP_MS: u64 = 3000;
 
-/// Before a server signs a certificate, the CA root's stored remaining time of trust must be at
-/// least 1.5 certificate lifetimes, here expressed in halves.
-///
-/// The leader subtracts elapsed time from the stored value only now and then, up to a third at once
-/// (see `STEP_DIVISOR`). That may happen just after the signing, and the other two thirds must
-/// still cover the certificate's lifetime.
+/// Before a server signs a certificate, the root's hold must be at least 1.5 certificate lifetimes,
+/// here expressed in halves. The leader may subtract a third just after the signing (see
+/// `STEP_DIVISOR`), which still leaves 1.5 - 0.5 = 1 lifetime.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
-/// The Raft state stores how much longer each CA root must stay trusted. As time passes, the leader
-/// lowers that value by at most `1 / STEP_DIVISOR` of it per write, until only a few seconds are
-/// left.
+/// The leader lowers a root's hold by at most `1 / STEP_DIVISOR` of it per write, until only a few
+/// seconds are left.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
@@ -190,12 +184,13 @@ fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if context.has_mesh {
-        // Service certificates normally chain to the primary's active root. But a secondary may not
-        // have replaced its intermediate since the last rotation, so that its certificates still
-        // chain to an older root. Include both roots, so that both stay trusted.
+        // Service certificates normally chain to the primary's active root, `mesh_root_id`. But a
+        // secondary may not have replaced its intermediate since the last rotation, so that its
+        // certificates still chain to an older root, `signing_root_id`. Both must stay trusted.
         let mesh_root_id = context.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(mesh_root_id, LeafKind::Service));
-        uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));
+        let signing_root_id = chains::signing_root(context);
+        uses.extend(uses_of(signing_root_id, LeafKind::Service));
     }
     uses
 }

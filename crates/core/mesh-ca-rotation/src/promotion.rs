@@ -42,28 +42,23 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .roots
         .iter()
         .any(|root| root.id == own_root.id);
-    let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
-    // This datacenter is becoming the primary, and may have been the primary before. If it has not
-    // switched to an intermediate certificate since then, and the mesh still trusts its old root,
-    // it can carry on with that root. Return `None`, because no new root is needed.
-    if is_trusted && has_no_intermediate {
+    let has_intermediate = signer.is_some_and(|pem| *pem != own_root.root_cert);
+    // A former primary can carry on with its old root if the mesh still trusts that root, and it
+    // has not switched to an intermediate certificate since.
+    if is_trusted && !has_intermediate {
         return None;
     }
-    // This datacenter is becoming the primary, and must create a root. Normally, the root gets the
-    // name and key of our intermediate certificate. Peers that trust only the old primary's root
-    // can then verify our signatures through that intermediate. But we have no usable intermediate,
-    // so create an independent root, which peers must receive before they can verify our
-    // signatures.
+    // No CA certificate in the chain belongs to our key. So create an independent root, which peers
+    // must receive before they can verify our signatures.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,
             cross_signed: String::new(),
         });
     };
-    // This datacenter is becoming the primary, and must create a root. Give that root the same
-    // subject name as `signer`, the CA certificate with which we have signed so far. The two also
-    // share their key, so peers that do not have the new root yet can verify its leaf certificates
-    // through `signer`.
+    // `signer` is our intermediate, or else our own old root that the mesh no longer trusts. In
+    // both cases the new root gets its subject name and key, so that peers which accept `signer`
+    // can verify the new leaf certificates.
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,

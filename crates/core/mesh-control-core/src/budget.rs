@@ -63,7 +63,7 @@ pub struct Reservation {
     peak_bytes: usize,
     /// The bytes that did not fit into the memory budget, and were taken from the spare pool. They
     /// are not included in `bytes`.
-    spare_bytes: usize,
+    spare_part_bytes: usize,
 }
 
 impl Budget {
@@ -82,7 +82,7 @@ impl Budget {
             holder,
             bytes: 0,
             peak_bytes: 0,
-            spare_bytes: 0,
+            spare_part_bytes: 0,
         }
     }
 
@@ -111,16 +111,16 @@ impl Reservation {
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let Err(error) = self.resize_main_part(bytes) else {
+    pub fn resize(&mut self, new_bytes: usize) -> Result<(), OverBudget> {
+        let Err(error) = self.resize_main_part(new_bytes) else {
             // The new size fits into the regular memory budget, so release any memory from the
             // spare pool.
             self.resize_spare_part(0);
             return Ok(());
         };
-        // Keep the bytes that the reservation already has from the regular memory budget, and try
-        // to take the missing bytes from the spare pool.
-        let lacking_bytes = bytes - self.bytes;
+        // Only growth can fail, so `new_bytes` is above `self.bytes`. Keep what the reservation has
+        // from the regular memory budget, and try to take the rest from the spare pool.
+        let lacking_bytes = new_bytes - self.bytes;
         let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
         if may_use_spare && self.resize_spare_part(lacking_bytes) {
@@ -132,42 +132,42 @@ impl Reservation {
 
     /// Sets how many bytes this reservation takes from the spare pool. Returns false if the pool
     /// has no room. Shrinking always succeeds.
-    fn resize_spare_part(&mut self, bytes: usize) -> bool {
+    fn resize_spare_part(&mut self, new_bytes: usize) -> bool {
         let Budget {
             bytes_max,
             spare_bytes,
             ..
         } = &*self.budget;
         let new_total = |used: usize| {
-            let total = used - self.spare_bytes + bytes;
-            let fits = bytes <= self.spare_bytes || total <= bytes_max / SPARE_DIVISOR;
+            let total = used - self.spare_part_bytes + new_bytes;
+            let fits = new_bytes <= self.spare_part_bytes || total <= bytes_max / SPARE_DIVISOR;
             fits.then_some(total)
         };
         let has_room = spare_bytes
             .fetch_update(Relaxed, Relaxed, new_total)
             .is_ok();
         if has_room {
-            self.spare_bytes = bytes;
+            self.spare_part_bytes = new_bytes;
         }
         has_room
     }
 
     /// Sets how many bytes this reservation takes from the regular memory budget, including its
     /// headroom. Fails if the budget has no room.
-    fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
+    fn resize_main_part(&mut self, new_bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
-        let growth_bytes = bytes.saturating_sub(self.bytes);
+        let growth_bytes = new_bytes.saturating_sub(self.bytes);
         let headroom_start = budget.headroom_start(self.holder);
         if growth_bytes == 0 {
-            budget.used_bytes.fetch_sub(self.bytes - bytes, Relaxed);
+            budget.used_bytes.fetch_sub(self.bytes - new_bytes, Relaxed);
         } else if budget.take(growth_bytes, headroom_start) {
-            self.peak_bytes = self.peak_bytes.max(bytes);
+            self.peak_bytes = self.peak_bytes.max(new_bytes);
         } else {
             // The memory budget is nearly used up, so allow only twice the size that this
             // reservation had before memory became scarce. That leaves room for an update, but
             // keeps one reservation from taking all that is left. A new reservation gets nothing,
             // because its `peak_bytes` is zero.
-            let may_use_headroom = bytes / 2 <= self.peak_bytes;
+            let may_use_headroom = new_bytes / 2 <= self.peak_bytes;
             let has_room = may_use_headroom && budget.take(growth_bytes, budget.bytes_max);
             if !has_room {
                 return Err(OverBudget {
@@ -175,7 +175,7 @@ impl Reservation {
                 });
             }
         }
-        self.bytes = bytes;
+        self.bytes = new_bytes;
         Ok(())
     }
 
@@ -210,7 +210,9 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.used_bytes.fetch_sub(self.bytes, Relaxed);
-        self.budget.spare_bytes.fetch_sub(self.spare_bytes, Relaxed);
+        self.budget
+            .spare_bytes
+            .fetch_sub(self.spare_part_bytes, Relaxed);
     }
 }
 

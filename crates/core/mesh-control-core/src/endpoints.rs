@@ -43,6 +43,8 @@ impl Endpoints {
         only_passing: bool,
     ) -> Endpoints {
         let mut rows = health_rows(endpoints);
+        // This stays `None` if no endpoint is a gateway, or if the instances behind the gateways
+        // are not fully known. Those instances then do not affect the rank.
         let mut behind_gateways = None;
         if let Some(ServiceBehindProxies {
             for_sidecars,
@@ -69,6 +71,7 @@ impl Endpoints {
     /// skips such a target by itself. But with a prepared query, the proxy sees only the target
     /// that the server picks. So this function gives such a target the worst rank.
     pub fn rank_in_query(&self) -> FailoverRank {
+        // If the caller wanted only passing endpoints, `new` has already removed the others.
         let only_passing = false;
         if service_health::usable(&self.rows, only_passing).is_empty() {
             return FailoverRank::Failing;

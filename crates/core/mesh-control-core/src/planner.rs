@@ -71,8 +71,11 @@ impl Planner<'_> {
         self.compute(proxy, &may_use)
     }
 
-    /// Computes only the inbound part of a proxy's plan, which carries its intentions.
-    /// This does not read the configuration entries of the proxy's upstreams.
+    /// Computes only the inbound part of a proxy's plan, which carries its intentions. This does
+    /// not read the configuration entries of the proxy's upstreams.
+    ///
+    /// This is for a proxy that still has its permissions. For one that has lost them, see
+    /// `of_callers`.
     pub fn without_upstreams(
         &mut self,
         proxy: &Registration,
@@ -150,6 +153,8 @@ impl Planner<'_> {
             destinations,
         })?;
         let rows = [gateway_entry, related].concat();
+        // All subscriptions have started, so it is now safe to return for missing data. The `else`
+        // only rules out the readings of other topics.
         let Reading::DefaultPolicy { allows } = default_policy? else {
             return None;
         };

@@ -30,7 +30,8 @@ pub enum FailoverRank {
     /// The destination is in a datacenter whose servers do not answer, so its list of instances may
     /// be outdated.
     Unconfirmed,
-    /// The terminating gateway runs, but the service behind it has no healthy instance.
+    /// The terminating gateway runs, but the service behind it has no healthy instance. The proxy
+    /// sees only the healthy gateway, so it would not skip this destination by itself.
     Failing,
 }
 
@@ -137,11 +138,12 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
     row.service.kind == kind::TERMINATING
 }
 
-/// True if load balancers use this endpoint only when no other endpoint is available. Such an
-/// endpoint has a health check whose id starts with `SERVICE_DRAIN_CHECK`.
+/// True if load balancers use this endpoint only when no other endpoint is available. A health
+/// check whose id starts with `SERVICE_DRAIN_CHECK` marks such an endpoint, in two cases:
 ///
-/// It gets that check when an operator drains it. `join_instances` also adds the check to a sidecar
-/// whose service instance is not in the catalog, so that the sidecar is avoided in the same way.
+/// - An operator has drained the endpoint.
+/// - The endpoint is a sidecar whose service instance is not in the catalog. `join_instances` adds
+///   the same check, so that load balancers avoid the sidecar in the same way.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()

@@ -228,6 +228,7 @@ pub struct HeaderRules {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Target {
+    /// Where the list of instances comes from. This is unrelated to `Rule::source`, a caller.
     pub source: Source,
     /// The TLS server name (SNI) to request. For a target in the mesh, the trust domain is
     /// appended.
@@ -367,6 +368,8 @@ impl Plan {
 
     /// Reduces this plan to its inbound listeners, which hold the intentions, and marks it as
     /// partial. A proxy that receives it updates its intentions, and keeps its other settings.
+    ///
+    /// `targets` is left whole, because routes refer to targets by their position in that list.
     pub fn make_partial(&mut self) {
         self.is_partial = true;
         self.listeners
@@ -394,6 +397,8 @@ impl Plan {
             version: new.version,
             ..self.clone()
         };
+        // Only the agent knows which intentions its token may not read, and it allows for them
+        // before it sends a plan. So a service that is missing from `new` is really gone.
         let unknown_services = &[];
         merged.take_intentions(&new, unknown_services);
         merged.set_draining(new.is_draining);

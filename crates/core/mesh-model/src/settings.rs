@@ -106,13 +106,7 @@ impl ProxySettings {
 
         let mut config: ProxyConfig = findings.decode(other_keys, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
-        // Decoding has recorded the settings that only Envoy applies, but it treats zero as unset.
-        // An idle timeout of zero is a real setting, so record it here.
-        if config.local_idle_timeout_ms == Some(0) {
-            findings
-                .only_for_envoy
-                .push("Config.local_idle_timeout_ms".to_owned());
-        }
+        note_zero_idle_timeout(&config, findings);
         findings.adjusted.extend(limits.warning());
 
         let mut trusted_networks = Vec::new();
@@ -130,10 +124,21 @@ impl ProxySettings {
     }
 }
 
+/// Records an idle timeout of zero as a setting that only Envoy applies. Decoding records the other
+/// such settings, but treats zero as unset, and for this timeout zero is a real value.
+fn note_zero_idle_timeout(config: &ProxyConfig, findings: &mut Findings) {
+    if config.local_idle_timeout_ms == Some(0) {
+        findings
+            .only_for_envoy
+            .push("Config.local_idle_timeout_ms".to_owned());
+    }
+}
+
 /// Returns true if this key of `Config` sets one of the built-in proxy's [`Limits`].
 pub fn is_limit(key: &str) -> bool {
-    // Any result but `Unknown` shows that the key exists.
-    set_limit(&mut Limits::default(), key, &Value::Null) != Err(LimitError::Unknown)
+    let is_count = |name: &str| is_same_field(name, key);
+    let is_time = |name: &str| is_same_field(&format!("{name}_ms"), key);
+    Limits::count_names().any(is_count) || Limits::time_names().any(is_time)
 }
 
 /// Returns true if `key` names a limit. Its value is then stored in `limits` or, if it is invalid,

@@ -157,11 +157,13 @@ pub struct Instances {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProxyState {
-    /// A description of the proxy's problem, if it has one. Usually, the text says why the proxy's
-    /// intentions and routes might be out of date.
+    /// The proxy's problem as text, if it has one. There are three kinds:
     ///
-    /// The text can instead say that the proxy hangs or cannot open a port. `fails_calls`
-    /// recognizes those two cases.
+    /// - The proxy's intentions and routes may be out of date. This is the usual kind.
+    /// - The proxy hangs.
+    /// - The proxy cannot open a port.
+    ///
+    /// `fails_calls` recognizes the last two by their text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// True if the proxy's token has expired, was deleted, or has lost its permission.
@@ -209,6 +211,7 @@ impl fmt::Display for ProxyState {
 pub struct XdsClient {
     #[serde(rename = "ID")]
     pub id: String,
+    /// Empty in the extra item that only reports a proxy's problem, and stands for no stream.
     pub address: String,
     pub program: String,
     #[serde(rename = "Proxy")]
@@ -223,6 +226,7 @@ pub struct XdsClient {
     pub warnings: Vec<String>,
     /// The error messages with which the client rejected resources, by resource type.
     pub rejections: BTreeMap<String, String>,
+    /// What is wrong with the configuration of the proxy that this item describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ProxyState>,
 }

@@ -129,6 +129,7 @@ pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String
         return false;
     };
 
+    // Read `<server or *>.<datacenter>` from the right. Labels further left do not matter.
     let mut labels = subdomain.rsplit('.');
     let Some(datacenter) = labels.next() else {
         return false;
@@ -140,7 +141,8 @@ pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String
         Some(WILDCARD) => datacenters
             .iter()
             .any(|known| known.eq_ignore_ascii_case(datacenter)),
-        label => label == Some("server"),
+        Some("server") => true,
+        _ => false,
     }
 }
 
@@ -237,6 +239,7 @@ pub fn services<E>(
 
     let mut services = Vec::new();
     if row.kind == kind::INGRESS {
+        // `row.links` lists the services that the gateway's entry names, on any of its listeners.
         let named_in_entry = row
             .links
             .iter()
@@ -245,8 +248,8 @@ pub fn services<E>(
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
                 // A service that the gateway's entry includes only through `*` must have the
-                // listener's protocol. One that the user has listed by name is included whatever
-                // its protocol.
+                // listener's protocol. One that the entry names, even on another listener, is
+                // included whatever its protocol.
                 let is_named = named_in_entry.contains(&service.to_ascii_lowercase());
                 if is_named || listener.protocol == chain_protocol_of(entries, service) {
                     reserve(GATEWAY_SERVICE_BYTES + item.hosts.heap_bytes())?;

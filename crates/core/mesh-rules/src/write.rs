@@ -176,7 +176,8 @@ pub fn plan(
 }
 
 /// Returns the command that stores `new_entry` under `key`, or deletes the entry if `new_entry` is
-/// `None`. The result is `None` if the `cas` index does not match the stored entry.
+/// `None`. The command is empty if the write succeeds without changing anything. The result is
+/// `None` if the write fails because the `cas` index does not match the stored entry.
 fn plan_entry_change(
     entries: &EntryTables,
     datacenter: &str,
@@ -197,13 +198,17 @@ fn plan_entry_change(
     // For check-and-set, an entry that does not exist has the index 0.
     let stored_index = old.map_or(0, |old| old.modify_index.0);
     let cas_matches = cas.is_none_or(|cas| cas == stored_index);
-    match (old, new) {
-        // A delete of a missing entry succeeds whatever `cas` is: the entry is gone as requested.
-        (None, None) => return Ok(Some(command)),
-        _ if !cas_matches => return Ok(None),
-        (Some(old), Some(new)) if old.json == new.json => return Ok(Some(command)),
-        (_, Some(new)) => command.put.push(new),
-        (_, None) => command.delete.push(key.clone()),
+    // A delete of a missing entry succeeds whatever `cas` is: the entry is gone as requested.
+    if old.is_none() && new.is_none() {
+        return Ok(Some(command));
+    }
+    if !cas_matches {
+        return Ok(None);
+    }
+    match new {
+        Some(new) if old.is_some_and(|old| old.json == new.json) => return Ok(Some(command)),
+        Some(new) => command.put.push(new),
+        None => command.delete.push(key.clone()),
     }
 
     let after = apply_within_limits(entries, &command)?;

@@ -6,7 +6,7 @@
 //!
 //! - `deserialize` asks the format for an enum, and passes it an `EnumVisitor`.
 //! - `from_variant` returns `Clear` for variant 0. For variant 1, it asks the format for fields.
-//! - `from_fields` reads them: `Move { to: next_field(&mut fields)? }`.
+//! - `from_fields` reads them: `Move { to: next_field(&mut field_reader)? }`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -25,6 +25,11 @@ pub fn derive_deserialize_positional(input: proc_macro::TokenStream) -> proc_mac
         .into()
 }
 
+/// Generates all the code for one type.
+///
+/// In `quote!`, `#name` inserts a variable of this macro. Three bare names in the quoted fragments
+/// are parameters of the generated functions, which `impl_from_variant` and `impl_from_fields`
+/// declare: `variant_reader`, `field_reader` and `variant_index`.
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let name = &input.ident;
     if !input.generics.params.is_empty() || has_serde_attribute(input) {
@@ -87,26 +92,24 @@ fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
 fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     let mut from_variant_arms = Vec::new();
     let mut from_fields_arms = Vec::new();
-    for (variant_index, variant) in (0_u32..).zip(&data.variants) {
+    for (number, variant) in (0_u32..).zip(&data.variants) {
         let variant_name = &variant.ident;
         let fields = &variant.fields;
-        // In `quote!`, `#name` inserts a variable of this macro. A bare `content` is the parameter
-        // of the generated `from_variant`.
         let read_variant = match fields {
-            Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#variant_name))),
+            Fields::Unit => quote!(variant_reader.unit_variant().and(Ok(Self::#variant_name))),
             Fields::Unnamed(_) if fields.len() == 1 => {
-                quote!(Ok(Self::#variant_name(content.newtype_variant()?)))
+                quote!(Ok(Self::#variant_name(variant_reader.newtype_variant()?)))
             }
             _ => {
                 let values = read_fields(fields);
                 // A tuple or struct variant needs two match arms. `from_variant` asks the
                 // deserializer for the fields, and the deserializer calls back into `from_fields`,
                 // which builds the variant.
-                from_fields_arms.push(quote!(#variant_index => Ok(Self::#variant_name #values),));
-                visit_fields_of_variant(variant_index, fields)
+                from_fields_arms.push(quote!(#number => Ok(Self::#variant_name #values),));
+                visit_fields_of_variant(number, fields)
             }
         };
-        from_variant_arms.push(quote!(#variant_index => #read_variant,));
+        from_variant_arms.push(quote!(#number => #read_variant,));
     }
 
     let type_name = ident_string(name);
@@ -133,14 +136,14 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
 /// Generates the call to serde's `struct_variant` or `tuple_variant` that deserializes the fields
 /// of an enum variant. The call passes a `FieldsVisitor`, which reads the fields with
 /// `from_fields`.
-fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
-    let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#variant_index));
+fn visit_fields_of_variant(number: u32, fields: &Fields) -> TokenStream {
+    let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#number));
     if let Fields::Named(_) = fields {
         let field_names = field_name_slice(fields);
-        quote!(content.struct_variant(#field_names, #visitor))
+        quote!(variant_reader.struct_variant(#field_names, #visitor))
     } else {
         let count = fields.len();
-        quote!(content.tuple_variant(#count, #visitor))
+        quote!(variant_reader.tuple_variant(#count, #visitor))
     }
 }
 
@@ -148,7 +151,7 @@ fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
 /// their numbers.
 fn read_fields(fields: &Fields) -> TokenStream {
     let members = fields.members();
-    quote!({ #(#members: ::tribune_positional::next_field(&mut fields)?),* })
+    quote!({ #(#members: ::tribune_positional::next_field(&mut field_reader)?),* })
 }
 
 fn match_variant_index(arms: &[TokenStream]) -> TokenStream {
@@ -179,7 +182,7 @@ fn impl_from_fields(name: &Ident, body: &TokenStream) -> TokenStream {
         impl ::tribune_positional::FromFields for #name {
             fn from_fields<'de, A: ::serde::de::SeqAccess<'de>>(
                 variant_index: u32,
-                mut fields: A,
+                mut field_reader: A,
             ) -> ::std::result::Result<Self, A::Error> {
                 #body
             }
@@ -193,7 +196,7 @@ fn impl_from_variant(name: &Ident, body: &TokenStream) -> TokenStream {
         impl ::tribune_positional::FromVariant for #name {
             fn from_variant<'de, A: ::serde::de::VariantAccess<'de>>(
                 variant_index: u32,
-                content: A,
+                variant_reader: A,
             ) -> ::std::result::Result<Self, A::Error> {
                 #body
             }

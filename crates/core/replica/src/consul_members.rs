@@ -318,9 +318,12 @@ impl Candidate {
             // the risk that a failed Consul server returns and adds this server to its own cluster.
             // If there is that risk, wait until this server has caught up and knows whether a
             // migration has begun.
-            return !may_consul_return || self.is_current;
+            let must_catch_up_first = may_consul_return && !self.is_current;
+            return !must_catch_up_first;
         }
 
+        // Without older Tribune agents, the tag is of use only to Consul's client agents. Set it
+        // only if there are some, no Consul server can return, and this server has caught up.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && !may_consul_return && self.is_current
     }

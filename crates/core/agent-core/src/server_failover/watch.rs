@@ -6,8 +6,8 @@
 //! because it cannot reach the leader.
 //!
 //! So two things are timed: the server's silence after a status request, and the age of the agent's
-//! oldest unanswered request. The parameter `oldest_began_at` is the start of that request, or
-//! `None` if no request is open.
+//! oldest unanswered ordinary request, such as a read or a write. The parameter `oldest_began_at`
+//! is the start of that ordinary request, or `None` if none is open.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
 /// The upper limit of the doubling wait between server switches while a request stays unanswered.
 const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
-/// The apparent health of the current server.
+/// Tells the agent what to do next about its current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
     /// The agent need not act. Either the server seems healthy, or an earlier call has returned
@@ -155,9 +155,10 @@ impl ServerWatch {
         }
     }
 
-    /// Returns when the oldest unanswered request makes the agent try another server.
-    fn switch_due(&self, oldest_began_at: Option<Duration>) -> Option<Duration> {
-        oldest_began_at.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at))
+    /// Returns when an unanswered request that started at `began_at` makes the agent try another
+    /// server.
+    fn switch_due(&self, began_at: Duration) -> Duration {
+        (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at)
     }
 
     /// Decides whether the agent should keep using its current server. On `ServerState::Suspect`,
@@ -179,24 +180,26 @@ impl ServerWatch {
                 return ServerState::Suspect;
             }
         }
-        if self
-            .switch_due(oldest_began_at)
-            .is_some_and(|due| due <= now)
+        if let Some(began_at) = oldest_began_at
+            && self.switch_due(began_at) <= now
         {
-            // A request that began after the previous pause had ended is a new problem, so start
-            // again with the shortest pause between server switches.
-            let is_new_problem =
-                oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
-            let wait = if is_new_problem {
-                UNFINISHED_FIRST
-            } else {
-                self.next_backoff
-            };
-            self.backoff_ends_at = now + wait;
-            self.next_backoff = (wait * 2).min(UNFINISHED_LONGEST);
+            self.start_backoff(now, began_at);
             return ServerState::Suspect;
         }
         ServerState::Works
+    }
+
+    /// Starts the pause that must pass before the agent switches servers again. `began_at` is the
+    /// start of the unanswered request that has caused the current switch.
+    fn start_backoff(&mut self, now: Duration, began_at: Duration) {
+        // A request that began after the previous pause had ended is a new problem, so start again
+        // with the shortest pause.
+        let is_new_problem = began_at >= self.backoff_ends_at;
+        if is_new_problem {
+            self.next_backoff = UNFINISHED_FIRST;
+        }
+        self.backoff_ends_at = now + self.next_backoff;
+        self.next_backoff = (self.next_backoff * 2).min(UNFINISHED_LONGEST);
     }
 
     /// Returns the next time at which the agent may have to poll the server's status (`ask`), or
@@ -207,7 +210,6 @@ impl ServerWatch {
             Some(pending) if pending.is_suspected => pending.heard_at + GONE_AFTER,
             Some(pending) => pending.heard_at + SILENT_AFTER,
         };
-        self.switch_due(oldest_began_at)
-            .map_or(next, |due| due.min(next))
+        oldest_began_at.map_or(next, |began_at| self.switch_due(began_at).min(next))
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! KV entries and tokens may be secret, so no view of keys is saved, and a token is saved only as
 //! its hash.
+//!
+//! Views are cached by topic and *scope*. The scope identifies the cluster and the ACL permissions
+//! with which the data was read.
 
 use std::time::Duration;
 
@@ -75,6 +78,7 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
             id: *id,
             position: token.position,
             expires_ms: token.expires_ms,
+            // `Stream::age` is `None` while a server keeps the stream up to date.
             age: token.stream.age(now).unwrap_or(live_age),
             topics,
         });
@@ -163,10 +167,8 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// The data is skipped if it is older than `age_max`, or if none of the ACL tokens that were
 /// restored before it may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
-    // The key of a cache entry includes its `scope`, which identifies the cluster and the ACL
-    // permissions with which the data was read. `SavedView` has no field for the scope. But a
-    // server includes the scope in each stream position that it sends, so take it from the entry's
-    // saved `position`.
+    // `SavedView` has no field for the scope, so take it from the saved stream position. A position
+    // that a server has sent includes the scope, so the default is only a fallback.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache

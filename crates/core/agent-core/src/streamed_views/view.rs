@@ -162,7 +162,8 @@ pub(super) struct TopicView {
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
     /// same number.
     pub version: u64,
-    /// When the cached data last changed, or `None` if it has not changed since the agent started.
+    /// The time at which the cached data last changed, or `None` if it has not changed since the
+    /// agent started. `Content::changed_at` is the Raft log index of the last change.
     pub changed_at: Option<Duration>,
     /// When this cache entry was last used. Entries that stay unused are evicted.
     pub used_at: Duration,
@@ -187,17 +188,17 @@ impl TopicView {
     }
 
     /// Applies a batch of changes from a server to the cached data. Returns true if the results of
-    /// queries may have changed. The caller must then set `changed_at`, and assign a new `version`
-    /// from the counter that all cache entries share.
+    /// queries may have changed. The caller must then set `self.changed_at`, and assign a new
+    /// `version` from the counter that all cache entries share.
     ///
     /// The caller must make sure that the batch comes from the same cluster as the cached data, and
     /// was read with the same permissions. It must also make sure that no change is missing between
     /// the two.
-    pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
+    pub fn apply(&mut self, batch: &Batch, log_index: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // An older batch is accepted only if it rewinds, because the servers may have lost
-            // writes, and only from the stream. A response to a one-off request may simply be late,
-            // and would undo newer changes that the server never sends again.
+            // A rewind is a batch with a snapshot that replaces the cached rows even if it is older
+            // than they are. Accept a rewind only from the stream. A response to a one-off request
+            // may simply be late, and would undo newer changes that the server never sends again.
             let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
             if is_rewind {
                 // The servers may have lost writes, for example in a restore. `sealed`, a list of
@@ -233,9 +234,9 @@ impl TopicView {
             content.index = index;
         }
         content.position = batch.end;
-        content.at = at;
+        content.at = log_index;
         if has_changed {
-            content.changed_at = at;
+            content.changed_at = log_index;
         }
         has_changed
     }

@@ -21,16 +21,11 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
 
-/// During a migration back to Consul, Consul's agents must stop using Tribune's servers. They drop
-/// a server only when it fails, so each server briefly pretends to have failed. It sends a dead
-/// message about itself this many times, since packets can be lost.
+/// How many dead messages about itself a server sends to feign a failure. It sends several, because
+/// packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// During a migration back to Consul, a server briefly pretends to have failed, because Consul's
-/// agents stop using a server only when it fails. It sends a few dead messages about itself, and
-/// then rejoins as an ordinary member.
-///
-/// This is the pause after each dead message. Without the last pause, a Consul agent could process
-/// the rejoin before the dead message.
+/// The pause after each dead message of a feigned failure. Without the last pause, a Consul agent
+/// could process the server's return before the dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When a member has left and come back, other agents may still list it as left. `vouch_for`
@@ -42,10 +37,9 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// departure from another. So the message must be far ahead to be accepted everywhere.
 const VOUCH_AHEAD: u64 = 1024;
 
-/// Makes Consul's agents stop using this node as a server, for example during a migration back to
-/// Consul. They drop a server only when it fails, so this node sends a few dead messages about
-/// itself. It then announces that it is alive with `tags`, which must not mark it as a server. If
-/// that sequence is already running, it starts over.
+/// Starts a feigned failure, so that Consul's agents stop using this node as a server, for example
+/// during a migration back to Consul. At its end, the node reappears with `tags`, which must not
+/// mark it as a server. If a feigned failure is already running, it starts over.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
     state.local.absence = Some(FeignedFailure {
         tags,
@@ -54,13 +48,9 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
-/// Consul's agents keep using a server even if its tags stop marking it as one, and drop it only
-/// when it fails. So a server that wants them to stop, as in a migration back to Consul, pretends
-/// to fail.
-///
-/// This function takes the next step of that procedure. The first `FAILURE_REPORTS` steps each send
-/// a dead message about this node. The final step announces that the node is alive again, with tags
-/// that do not mark it as a server.
+/// Takes the next step of a feigned failure. The first `FAILURE_REPORTS` steps each send a dead
+/// message about this node. The final step announces that the node is alive again, with tags that
+/// do not mark it as a server.
 pub(crate) fn continue_absence(state: &mut State) {
     let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;
@@ -69,6 +59,7 @@ pub(crate) fn continue_absence(state: &mut State) {
         return;
     }
     if reports_left == 0 {
+        // Queue the new tags for gossip, and also send them directly to every node.
         replace_tags(state, tags);
         announce(state);
         return;
@@ -78,6 +69,7 @@ pub(crate) fn continue_absence(state: &mut State) {
     let failure = Message::Dead(Accusation {
         incarnation,
         node: &name,
+        // Tribune's agents recognize this made-up sender name, and ignore the dead message.
         from: ABSENCE,
     });
     send_to_all(state, vec![failure.encode()]);

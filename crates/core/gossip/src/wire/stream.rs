@@ -184,7 +184,7 @@ impl Header {
 #[derive(Debug, Default)]
 pub struct MessageEnd {
     /// The number of bytes at the start of the TCP message that have already been parsed. Parsing
-    /// resumes here when more bytes arrive.
+    /// resumes here when more bytes arrive. This stays 0 until the whole header has been read.
     position: usize,
     /// How many more MessagePack values must be parsed to reach the end of the message. An array or
     /// map counts as one value until its header has been read, and then its elements are added.
@@ -231,12 +231,14 @@ impl MessageEnd {
 
     /// Reads the header of the message, and refuses one that is longer than `HEADER_BYTES_MAX`.
     fn begin(&mut self, bytes: &[u8]) -> Result<(), WireError> {
-        match bytes.get(..HEADER_BYTES_MAX) {
-            None => self.read_header(bytes),
-            Some(header) => self.read_header(header).map_err(|error| match error {
-                WireError::Truncated => WireError::Malformed("the first record is too long"),
-                error => error,
-            }),
+        let Some(longest_header) = bytes.get(..HEADER_BYTES_MAX) else {
+            // The rest of the header may still arrive, so `Truncated` is passed on.
+            return self.read_header(bytes);
+        };
+        match self.read_header(longest_header) {
+            // The header does not end within its limit, so waiting for more bytes would not help.
+            Err(WireError::Truncated) => Err(WireError::Malformed("the first record is too long")),
+            result => result,
         }
     }
 

@@ -35,6 +35,9 @@ pub trait Field {
     fn is_set(&self) -> bool;
 
     /// Returns false if the field is omitted when the object that contains it is encoded.
+    ///
+    /// Some types are shown although they are not set: a nested object with only empty fields,
+    /// `Some(0)`, or a map with only empty values.
     fn is_shown(&self) -> bool {
         self.is_set()
     }
@@ -85,9 +88,11 @@ pub fn decode<T: Field + Default>(value: &Value, decoder: &mut Decoder) -> T {
     decoded
 }
 
-/// Decodes JSON that was already validated when it was stored. This never fails. The JSON may come
-/// from a newer version of Tribune, so unknown fields are skipped, and a field whose value cannot
-/// be decoded keeps its default.
+/// Decodes JSON that was checked earlier, when it was stored. This function checks nothing itself,
+/// and discards the decoder's errors.
+///
+/// The JSON may come from a newer version of Tribune, so unknown fields are skipped, and a field
+/// whose value cannot be decoded keeps its default.
 pub fn decode_checked<T: Field + Default>(value: &Value) -> T {
     decode(value, &mut Decoder::default())
 }

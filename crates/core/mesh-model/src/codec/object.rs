@@ -72,7 +72,7 @@ pub trait Object {
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     pub name: &'static str,
-    /// The special properties of the field, such as being encoded even when it is empty.
+    /// The flags that the field is marked with in `objects!`, such as `[Always]`.
     pub marks: &'static [FieldFlag],
 }
 
@@ -153,6 +153,10 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
 }
 
 /// Records the member `name` as unknown, unless it is one of `keys` or may be ignored.
+///
+/// A configuration entry (`decoder.is_entry`) may have two more kinds of members: the default
+/// namespace or partition, and the `COMPUTED_KEYS` that a response adds. Other JSON has no such
+/// exceptions.
 fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
     let matches_name = |candidate: &&str| is_same_field(candidate, name);
     // Namespaces and partitions ("tenancy") are not supported, so an entry may only name the
@@ -212,12 +216,12 @@ fn shape_of(object: &dyn Object) -> Shape {
     Shape::Object(object.keys().iter().copied().zip(shapes).collect())
 }
 
-/// Returns the paths of the fields within `root` that are set and have `mark`. `path` is the prefix
-/// of the returned paths.
-pub fn marked_paths(root: &dyn Field, path: &str, mark: FieldFlag) -> Vec<String> {
+/// Returns the paths of the fields within `root` that are set and marked with `flag`. `path` is the
+/// prefix of the returned paths.
+pub fn marked_paths(root: &dyn Field, path: &str, flag: FieldFlag) -> Vec<String> {
     let mut paths = Vec::new();
     root.visit_fields(path, &mut |path, key, _| {
-        if key.marks.contains(&mark) {
+        if key.marks.contains(&flag) {
             paths.push(path.to_owned());
         }
     });

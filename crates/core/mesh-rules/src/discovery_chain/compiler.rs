@@ -89,16 +89,17 @@ pub(crate) fn compile_within(
         routes.push(compiler.route(&start, definition)?);
     }
 
-    let protocol = compiler.protocol.unwrap_or_default();
+    let services_protocol = compiler.protocol.unwrap_or_default();
     let needs_http = router.is_some() || routes.iter().any(|route| route.splitter.is_some());
-    if needs_http && !protocol.is_http() {
+    if needs_http && !services_protocol.is_http() {
         return Err(ChainError::NeedsHttp {
             chain: service.to_owned(),
-            protocol,
+            protocol: services_protocol,
         });
     }
-    // The request's override wins over the chain's protocol. An unknown override counts as TCP.
-    let caller_protocol = request.overrides.protocol.or(protocol.into());
+    // The caller speaks the protocol of the chain's services, unless the request overrides it. An
+    // unknown override counts as TCP.
+    let caller_protocol = request.overrides.protocol.or(services_protocol.into());
     Ok(Chain {
         protocol: caller_protocol.known().unwrap_or_default(),
         has_router: router.is_some(),
@@ -179,8 +180,9 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Returns the decoded entries of a service. Their memory is counted on first use, and the next
-    /// call of `count_bytes` checks it against the limit.
+    /// Returns the decoded entries of a service. The decoded originals are counted here, once per
+    /// service, and `count_bytes` counts each clone that the compiler makes of their parts. The
+    /// next call of `count_bytes` checks the total against the limit.
     fn entries_of(&mut self, service: &str) -> Arc<ServiceEntries> {
         let decoded = self.decoded.entry(service.to_owned()).or_insert_with(|| {
             let defaults: Option<ServiceDefaults> = self.entries.find(service);

@@ -182,7 +182,8 @@ impl ChainTarget {
     }
 }
 
-/// Returns the protocol that the proxies of a service expect from their callers.
+/// Returns the protocol that the proxies of a service expect from their callers: the one in its
+/// `service-defaults` entry, or else the one in `proxy-defaults`, or else TCP.
 pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
     let service_protocol = entries.find_or_empty::<ServiceDefaults>(service).protocol;
     service_protocol
@@ -208,6 +209,8 @@ fn chain_protocol(
     defaults: Option<&ServiceDefaults>,
     global_protocol: &Keyword<Protocol>,
 ) -> Protocol {
+    // A `service-defaults` entry has its protocol put in lower case when it is written, so only
+    // `global_protocol` needs that step, which the caller takes.
     let given = defaults.map_or(global_protocol, |defaults| &defaults.protocol);
     given.known().unwrap_or_default()
 }

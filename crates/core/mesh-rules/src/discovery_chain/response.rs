@@ -156,15 +156,19 @@ impl Graph<'_> {
         )
     }
 
-    /// Adds the node that a route leads to: a splitter with its resolvers, or a single resolver.
+    /// Adds the node that a route leads to, and returns its key.
+    ///
+    /// If a `service-splitter` entry applies, `route.splitter` names it, and the node is a splitter
+    /// with one resolver for each split. Otherwise the route has a single split without a
+    /// definition, and the node is that split's resolver.
     fn add_route_destination(&mut self, route: &ChainRoute) -> String {
         let mut node = ApiNode::default();
         for split in &route.splits {
+            // The compiler gives every split a target, so the empty key is only a fallback.
             let next_node = self.add_resolver(split).unwrap_or_default();
             // Of nested splitters, the API shows only the definition in the innermost one.
             let Some(definition) = split.definitions.last().cloned() else {
-                // No `service-splitter` entry applies, so this is the route's only split. The API
-                // shows no splitter node then, and leads straight to the resolver's node.
+                // No splitter applies, so the route leads straight to its only split's resolver.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.

@@ -225,6 +225,8 @@ impl<'a> Builder<'a> {
             .rsplit(':')
             .next()
             .and_then(|port| port.parse().ok());
+        // Of the two kinds of gateways, only a terminating one accepts calls from the mesh.
+        let is_terminating_gateway = listener.role == Role::Inbound;
         let mut addresses = BTreeSet::new();
         if !self.config.gateway_no_default_bind {
             addresses.insert(listener.address.clone());
@@ -232,7 +234,6 @@ impl<'a> Builder<'a> {
         for binding in self.config.gateway_bindings.values() {
             // An ingress gateway ignores the ports in `envoy_gateway_bind_addresses`, because its
             // configuration entry defines its ports.
-            let is_terminating_gateway = listener.role == Role::Inbound;
             let uses_binding_port = binding.port > 0 && is_terminating_gateway;
             let port = if uses_binding_port {
                 binding.port
@@ -252,7 +253,8 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // `reserve_site` covers the fixed size of a listener, and `bytes` covers its contents.
+        // `reserve_site` covers the fixed size of a listener, and `bytes` covers its contents. Both
+        // are added to the total. If the first exceeds the limit, the second fails in the same way.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

@@ -51,11 +51,11 @@ pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
             .warnings
             .push(format!("cannot resolve {name:?}: {error}")),
     }
-    let with_server_name = |target| Target {
+    let with_lookup_name = |target| Target {
         server_name: name_of(&target, inputs.datacenter),
         ..target
     };
-    plan.targets = routing.targets.into_iter().map(with_server_name).collect();
+    plan.targets = routing.targets.into_iter().map(with_lookup_name).collect();
     plan.warnings.extend(forbidden_warnings(inputs));
     plan
 }
@@ -92,9 +92,9 @@ fn build_routes(
     // A `Site` holds the routes to one service, and that service's protocol.
     let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
 
-    // A client without a sidecar needs two things for `service`: the routes, which may send
-    // requests to other services, and the groups of instances to call for requests that stay with
-    // `service`. `own_targets` lists those groups in failover order.
+    // The routes may send requests to other services. For requests that stay with `service`, the
+    // client needs `own_targets`: the service's own groups of instances in failover order, as
+    // indexes into `routing.targets`.
     //
     // To find them, compile the discovery chain again as TCP, which bypasses routers and splitters.
     request.overrides.protocol = Protocol::Tcp.into();
@@ -102,8 +102,8 @@ fn build_routes(
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);
     let mut own_targets = Vec::new();
     for chain_target in splits.flat_map(|split| resolved.targets_of(split)) {
-        let position = routing.add(target(chain_target, site.protocol, in_catalog()));
-        own_targets.push(position);
+        let target_index = routing.add(target(chain_target, site.protocol, in_catalog()));
+        own_targets.push(target_index);
     }
     // `targets_of` skips targets in peer clusters. So if the list is empty, every target of the
     // service is in a peer cluster.

@@ -225,6 +225,7 @@ fn upstream_config(defaults: &IngressDefaults, service: &IngressService) -> Upst
                 service.max_concurrent_requests,
                 defaults.max_concurrent_requests,
             ),
+            // No proxy applies a health check inside `limits`. The one below takes effect.
             passive_health_check: None,
         },
         passive_health_check: check.cloned().unwrap_or_default(),
@@ -277,8 +278,9 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // Each host name gets its own copy of the routes. One copy is already reserved, apart from the
-    // gateway's header changes, so the first host name adds only `header_bytes`.
+    // Each host name gets its own copy of the routes. `routes_to` has reserved one copy while
+    // building them, but without the gateway's header changes. So the first host name adds only
+    // `header_bytes`.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

@@ -66,7 +66,7 @@ impl<'a> Routing<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, and fails if the limit
     /// is exceeded. After one failure, all later calls fail too.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), ChainError> {
-        self.bytes = self.bytes.saturating_add(bytes);
+        self.count_unchecked(bytes);
         if self.is_full() {
             Err(ChainError::PlanTooLarge(self.bytes_max))
         } else {
@@ -76,6 +76,12 @@ impl<'a> Routing<'a> {
 
     pub fn is_full(&self) -> bool {
         self.bytes > self.bytes_max
+    }
+
+    /// Adds `bytes` to the plan's memory use, for the functions that cannot fail. If that exceeds
+    /// the limit, the next call of `reserve` fails.
+    fn count_unchecked(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// Adds a target unless an equal one exists, and returns its position in `targets`.
@@ -90,7 +96,7 @@ impl<'a> Routing<'a> {
         }
         let position = self.targets.len();
         same_name.push(position);
-        self.bytes = self.bytes.saturating_add(size::of_target(&target));
+        self.count_unchecked(size::of_target(&target));
         self.targets.push(target);
         position
     }
@@ -117,9 +123,8 @@ impl<'a> Routing<'a> {
             splits: vec![split],
             ..Route::default()
         };
-        self.bytes = self
-            .bytes
-            .saturating_add(size::of_route(&route, &self.targets));
+        let route_bytes = size::of_route(&route, &self.targets);
+        self.count_unchecked(route_bytes);
         route
     }
 
@@ -306,8 +311,12 @@ fn requests_max(limits: &UpstreamLimits, protocol: Protocol) -> u64 {
     given.min().unwrap_or_default().unsigned_abs()
 }
 
-/// Returns the status codes on which a route retries. gRPC status codes are below 100, so they
-/// share the list with HTTP status codes.
+/// Returns the status codes on which a route retries. Three kinds share the list, because their
+/// ranges do not overlap:
+///
+/// - gRPC status codes, which are below 100.
+/// - HTTP status codes.
+/// - `RETRY_ON_RESET`, a pseudo code above them, for a request that ends without a response.
 fn retry_statuses(destination: &RouteDestination) -> Vec<u64> {
     let listed = destination
         .retry_on_status_codes

@@ -20,6 +20,8 @@ pub struct CallPath {
     /// this is `api` if calls to `api` are routed to the destination `api-v2`.
     pub through: Option<String>,
     /// One list for each traffic split. Each list holds the split's targets in failover order.
+    ///
+    /// If `through` is set, this holds only the destination's targets, each in a list of its own.
     pub choices: Vec<Vec<Target>>,
 }
 
@@ -47,27 +49,23 @@ impl CallPath {
                     .any(|target| is_wanted_service(&target))
             })
         })?;
+        let through = direct_route.is_none().then(|| chosen.route.service.clone());
 
-        // `chosen` is a route that can carry calls to `service`, and the `CallPath` that we return
-        // describes its listener. That listener may have more routes for the same upstream, for
-        // example for other HTTP paths. Include those routes too, so that the `CallPath` also lists
-        // the groups of instances that they lead to.
+        // The listener of the chosen route may have more routes for the same upstream, for example
+        // for other HTTP paths. Include their targets too.
         let sibling_routes = routes.iter().filter(|live| {
             live.listener.address == chosen.listener.address
                 && live.route.service == chosen.route.service
         });
         let splits = sibling_routes.flat_map(|live| live.targets_by_split(plan));
-        let mut choices: Vec<Vec<Target>> = if direct_route.is_some() {
+        let mut choices: Vec<Vec<Target>> = if through.is_none() {
             splits
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect()
         } else {
-            // `choices` lists the groups of instances (targets) that a call to `service` can reach.
-            // Each inner list is one failover order.
-            //
-            // Here, the proxy reaches `service` only through the routes of a different service.
-            // Keep just the targets that belong to `service`. Put each into a list of its own,
-            // because the routes' failover order was configured for the other service.
+            // The proxy reaches `service` only through the routes of a different service. Keep just
+            // the targets that belong to `service`. Put each into a list of its own, because the
+            // routes' failover order was configured for the other service.
             splits
                 .flatten()
                 .filter(is_wanted_service)
@@ -79,11 +77,6 @@ impl CallPath {
         choices.order_by_cached_key(|failover| server_names(failover));
         choices.dedup_by_key(|failover| server_names(failover));
 
-        let through = if direct_route.is_some() {
-            None
-        } else {
-            Some(chosen.route.service.clone())
-        };
         let port_text = chosen.listener.address.rsplit(':').next()?;
         Some(CallPath {
             port: port_text.parse().ok()?,

@@ -61,7 +61,7 @@ pub fn boot(
     now: Duration,
 ) -> Result<Replica, BootError> {
     let voted_for = recovered.hard_state.vote;
-    let voted_for_unknown_server =
+    let voted_outside_initial_voters =
         voted_for != NO_VOTE && voted_for != config.id && !config.voters.contains(&voted_for);
     let has_snapshot = recovered.snapshot.is_some();
     let restored = match recovered.snapshot {
@@ -75,7 +75,7 @@ pub fn boot(
         // Without a snapshot, we cannot check that this server is a member of the cluster that
         // wrote the log. But if the stored Raft vote is neither for this server nor for one of the
         // configured voters, the log must belong to another server.
-        None if voted_for_unknown_server => {
+        None if voted_outside_initial_voters => {
             return Err(BootError::OtherServer(config.id));
         }
         None => RestoredState::default(),
@@ -107,15 +107,16 @@ pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     }
 }
 
-/// Writes a snapshot, and returns an `Input` that reports success or failure to the replica. If the
-/// write failed but can be retried, the second value holds the error. Only a fatal error is
-/// returned as `Err`.
+/// Writes a snapshot, and returns an `Input` that reports the outcome to the replica:
+///
+/// - `Ok((SnapshotSaved, None))`: the snapshot is written.
+/// - `Ok((SnapshotFailed, Some(error)))`: the write failed, but can be retried.
 ///
 /// It is safe to call this while the log is being written, and `disk` need not be the handle that
 /// the log uses.
 ///
 /// # Errors
-/// Fails if earlier writes may have been lost. The process must then stop.
+/// Fails only if earlier writes may have been lost. The process must then stop.
 pub fn write_snapshot(
     disk: &mut dyn Disk,
     order: &SnapshotOrder,

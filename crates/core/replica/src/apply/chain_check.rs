@@ -1,7 +1,7 @@
 //! Detects that the state of a server differs from that of the others.
 //!
-//! A server's *chain hash* is a running hash of all log entries that it has applied.
-//! Each heartbeat of the leader carries the index of an entry and the leader's chain hash after
+//! A server's *state hash* (`StateHash::chain`) is a running hash of the entries it has applied.
+//! Each heartbeat of the leader carries the index of an entry and the leader's state hash after
 //! that entry. A follower responds with its own hash after the same entry, and a majority decides
 //! which hash is right. A server with a different state has damaged memory or has hit a bug, and
 //! must stop. If no majority responds in time, the leader's state is taken as right, because two
@@ -25,11 +25,12 @@ const ROUND: Duration = Duration::from_secs(10);
 /// different states.
 const DECIDE_AFTER: Duration = Duration::from_secs(5);
 
-/// Detects servers whose state has diverged. Each server keeps a running hash of the log entries
-/// that it has applied, and heartbeats compare these hashes at a log index that the leader picks.
+/// Detects servers whose state has diverged, by comparing their state hashes at a log index that
+/// the leader picks.
 ///
 /// Nothing is reset when the server changes its role. Each hash names its log index, and the hash
-/// at a committed index is the same under every leader.
+/// at a committed index is the same under every leader. So a `received_hash` that a new leader
+/// still has from its time as a follower remains a valid comparison.
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
     /// On a follower, the hash of the leader's state, as sent in its latest heartbeat.
@@ -64,6 +65,8 @@ impl ChainCheck {
         let Some(leader) = self.received_hash else {
             return Ok(());
         };
+        // A follower that is already past the leader's index has no hash for it, and sits out this
+        // round.
         if own_hash.index == leader.index {
             self.follower_hash = Some(own_hash);
         }

@@ -15,8 +15,9 @@ use super::EVENTS_MAX;
 use crate::config::ReplicaConfig;
 use crate::leader::disk_space::DiskSpace;
 
-/// The log may always grow by this much, however small the state is. Writing snapshots more often
-/// would cost more than reading this much log at the next start.
+/// The lowest size at which the log's size alone makes a snapshot due, unless
+/// `ReplicaConfig::snapshot_bytes` is lower. Writing snapshots more often would cost more than
+/// reading this much log at the next start. A log with many entries can get a snapshot earlier.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
 /// A large snapshot is expensive to write. So changes outside the KV store make a snapshot due only
@@ -121,7 +122,8 @@ impl Compaction {
         }
 
         let is_log_too_large = self.log_bytes >= self.log_bytes_max(config);
-        let is_worthwhile = new_entries >= config.snapshot_entries && self.speeds_up_start(config);
+        let has_many_entries = new_entries >= config.snapshot_entries;
+        let is_worthwhile = has_many_entries && self.speeds_up_start(config);
         let is_due = is_wanted || disk.is_short() || is_worthwhile || is_log_too_large;
 
         if is_due {
@@ -135,10 +137,12 @@ impl Compaction {
     /// True if a snapshot would make the next start noticeably faster, because the log is large
     /// compared with the state, or holds many changes that are slow to replay.
     fn speeds_up_start(&self, config: &ReplicaConfig) -> bool {
+        // The configured number of entries also serves as the lowest limit for slow changes.
         let slow_changes_max = config
             .snapshot_entries
             .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);
-        self.log_bytes >= self.last_snapshot_bytes / 2 || self.slow_changes >= slow_changes_max
+        let is_log_large_for_state = self.log_bytes >= self.last_snapshot_bytes / 2;
+        is_log_large_for_state || self.slow_changes >= slow_changes_max
     }
 
     /// Returns how much the log may grow before a snapshot is due, however few entries it has.

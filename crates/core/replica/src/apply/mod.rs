@@ -37,8 +37,9 @@ pub(crate) struct Apply {
     pub lock_delays: LockDelays,
     /// Compares the hash of this server's state with that of the other servers.
     pub chain_check: ChainCheck,
-    /// The index of the last entry that was in the log when the server started. Clients may
-    /// already have seen the state up to this index.
+    /// The index of the last entry that was in the log when the server started. Clients may already
+    /// have seen the state up to this index, so reads wait until it is applied again.
+    /// `replica::log` sets the field at the start, and `replica::role` checks it.
     pub recovered_index: u64,
 }
 
@@ -98,7 +99,7 @@ impl Apply {
     ) -> Result<Vec<Event>, Fatal> {
         let mut batch = BatchEvents::default();
         for entry in entries {
-            if let Some(decoded) = decode(&mut self.store, entry)? {
+            if let Some(decoded) = begin_entry(&mut self.store, entry)? {
                 let applied = self.store.apply(&decoded);
                 batch.add(applied.events);
                 answer(entry, decoded.stamp.origin, applied.outcome);
@@ -116,7 +117,7 @@ impl Apply {
 /// # Errors
 /// Fails if the entry cannot be decoded or needs a newer version.
 pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, Fatal> {
-    match decode(store, entry)? {
+    match begin_entry(store, entry)? {
         Some(decoded) => Ok(store.replay(&decoded)),
         None => Ok(Vec::new()),
     }
@@ -127,7 +128,7 @@ pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, 
 ///
 /// Returns `None` if the entry has already been applied, or has no command. In the second case,
 /// `store` moves past the entry.
-fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
+fn begin_entry(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let at = LogIndex(entry.index);
     if at <= store.at() {
         return Ok(None);

@@ -193,7 +193,13 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     }
 }
 
-/// Returns the answer to a query in the state `view`, from the cache if possible.
+/// Returns the answer to a query in the state `view`, from the cache if possible. There are three
+/// cases, in this order: the answer must not be cached, it is found in the cache, or it is added to
+/// the cache.
+///
+/// Each case calls `query.unload()` to free the query's large compiled filter. The filter would
+/// otherwise stay in memory while a blocking query waits, or while the cache holds a clone of the
+/// query as a key, because clones share the filter.
 pub(super) fn answer<S: ServerAccess>(
     server: &S,
     view: &View,
@@ -206,8 +212,6 @@ pub(super) fn answer<S: ServerAccess>(
     } = prepare_lookup(server, view, query, permissions);
     let Some(index) = cacheable_index else {
         let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
-        // Free the query's compiled filter, which can be large. Otherwise it would stay in memory
-        // for as long as a blocking query waits.
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
@@ -215,8 +219,8 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // The current rows of a KV list are already at hand. As an additional check, use the cached
-    // list only if it holds those same rows.
+    // Only a KV list has a `computed` answer, because finding its index also finds its rows. So as
+    // a safeguard beyond the index, use the cached list only if it holds those same rows.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed
@@ -224,8 +228,6 @@ pub(super) fn answer<S: ServerAccess>(
             .is_none_or(|computed| has_same_rows(&counted.answer.body, &computed.body))
     };
     if let Some(cached) = found.filter(matches_computed) {
-        // Merely dropping `query` would not free its large compiled filter, because the cache may
-        // hold a clone as a key, and clones share the filter.
         query.unload();
         return cached;
     }

@@ -52,8 +52,9 @@ pub struct Waiters<W> {
     /// The changes that reads can already see, but for which the waiting queries have not been
     /// woken yet.
     unannounced: Option<StateUpdate>,
-    /// True while waiting queries are being woken for a batch of changes. During that time,
-    /// `by_topic` may be out of date.
+    /// True from `take_unannounced` to `announced`, while queries are being woken. A query may
+    /// start to depend on different data in that time, so `by_topic` may be out of date, and
+    /// `published` must not use it to drop a change.
     is_announcing: bool,
 }
 
@@ -139,16 +140,16 @@ impl<W> Waiters<W> {
     pub fn register(
         &mut self,
         view: &View,
-        key: (Query, Permissions),
+        request: (Query, Permissions),
         index: Index,
         waker: W,
     ) -> Option<Ticket> {
         if self.waiting_count >= WAITING_MAX {
             return None;
         }
-        let group = match self.by_query.get(&group_key(key.clone())) {
+        let group = match self.by_query.get(&group_key(request.clone())) {
             Some(group) => *group,
-            None => self.add_group(view, key)?,
+            None => self.add_group(view, request)?,
         };
         self.last_number += 1;
         let number = self.last_number;
@@ -236,11 +237,8 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`].
-    ///
-    /// `published` normally drops a change that no query is waiting for. Between the two calls, it
-    /// keeps every change, because a query may start to depend on different data while the earlier
-    /// changes are handled.
+    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`]. From
+    /// then on, `published` may again drop a change that no query is waiting for.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -350,21 +348,21 @@ impl<W> Waiters<W> {
     }
 
     /// Creates an empty group, in which the blocking queries with the query and permissions in
-    /// `key` can wait together. Returns the group's id, or `None` if the waiting queries would
+    /// `request` can wait together. Returns the group's id, or `None` if the waiting queries would
     /// exceed their size limit.
-    fn add_group(&mut self, view: &View, key: (Query, Permissions)) -> Option<u64> {
-        let bytes = query_bytes(&key);
+    fn add_group(&mut self, view: &View, request: (Query, Permissions)) -> Option<u64> {
+        let bytes = query_bytes(&request);
         if self.query_bytes + bytes > WAITING_BYTES_MAX {
             return None;
         }
         self.query_bytes += bytes;
         self.last_number += 1;
         let number = self.last_number;
-        let (query, _) = &key;
+        let (query, _) = &request;
         let topics = view.topics(query);
         self.add_topics(number, &topics);
-        self.by_query.insert(group_key(key.clone()), number);
-        let (query, permissions) = key;
+        self.by_query.insert(group_key(request.clone()), number);
+        let (query, permissions) = request;
         let topics_at = view.at();
         let group = Group {
             bytes,
@@ -427,10 +425,10 @@ impl<W> Waiters<W> {
     }
 }
 
-fn group_key(key: (Query, Permissions)) -> GroupKey {
-    let (_, permissions) = &key;
+fn group_key(request: (Query, Permissions)) -> GroupKey {
+    let (_, permissions) = &request;
     let accessor = permissions.accessor().to_owned();
-    (key, accessor)
+    (request, accessor)
 }
 
 #[cfg(test)]

@@ -47,7 +47,8 @@ pub(crate) struct Reads {
     /// The confirmed reads. Each key starts with the log index that must be applied before the
     /// answer, so the first entry is the first to become ready.
     confirmed: BTreeMap<(u64, RequestId), CatchingUpRead>,
-    /// The total size of the queries in `new`, `unconfirmed` and `confirmed`.
+    /// The total size of the queries in `new`, `unconfirmed` and `confirmed`. It grows in `add`,
+    /// and shrinks when a read ends: in `answer_ready`, `receive` or `tick`.
     queries_bytes: usize,
 }
 
@@ -62,6 +63,7 @@ struct ReadBatch {
 struct UnconfirmedRead {
     request: RequestId,
     deadline: Duration,
+    /// The encoded query, or empty if the read cannot be forwarded to the leader.
     query: Bytes,
 }
 
@@ -106,7 +108,7 @@ impl Reads {
         });
     }
 
-    /// Returns an unused number for a read index request.
+    /// Returns an unused batch number, which identifies a read index request to Raft.
     pub fn next_number(&mut self) -> u64 {
         self.last_batch_number += 1;
         self.last_batch_number
@@ -128,24 +130,24 @@ impl Reads {
         if self.new.is_empty() {
             return None;
         }
-        let number = self.next_number();
+        let batch_number = self.next_number();
         let batch = ReadBatch {
             sent_at: now,
             reads: std::mem::take(&mut self.new),
         };
-        self.unconfirmed.insert(number, batch);
-        Some(number)
+        self.unconfirmed.insert(batch_number, batch);
+        Some(batch_number)
     }
 
-    /// Records that Raft has confirmed the leader for the consistent reads in the batch `number`.
+    /// Records that Raft has confirmed the leader for the consistent reads in one batch.
     /// They can be answered once this server has applied the entry at index `committed`. If that
     /// takes longer than `OWN_STATE_WAIT`, the reads are forwarded to the leader.
     ///
     /// `is_stuck` is true if this server cannot apply entries because of a disk problem. Waiting is
     /// then pointless, so the reads are forwarded at once.
-    pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
+    pub fn confirm(&mut self, now: Duration, batch_number: u64, committed: u64, is_stuck: bool) {
         let forward_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
-        let Some(batch) = self.unconfirmed.remove(&number) else {
+        let Some(batch) = self.unconfirmed.remove(&batch_number) else {
             return;
         };
         for read in batch.reads {

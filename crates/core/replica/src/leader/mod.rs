@@ -160,11 +160,16 @@ impl Leader {
         self.propose_own(context, commands);
     }
 
-    /// Collects the commands of the leader's periodic tasks.
+    /// Collects the commands of the leader's periodic tasks. Tasks that change the data of clients
+    /// wait while the cluster refuses writes. Tasks that use disk space and can be postponed wait
+    /// while space is low.
     ///
-    /// Tasks that change the data of clients wait while the cluster refuses writes. Tasks that use
-    /// disk space and can be postponed wait while space is low. Cleaning up after deleted keys and
-    /// cancelling a stalled restore wait for neither.
+    /// | Task | Needs `accepts_writes` | Needs ample space |
+    /// |---|---|---|
+    /// | Expired sessions, pushes, pool nodes | yes | no |
+    /// | Coordinates | yes | yes |
+    /// | Own registration, idle log | no | yes |
+    /// | Tombstones, deleted keys, stalled restore | no | no |
     fn due_commands(
         &mut self,
         context: &LeaderContext<'_>,
@@ -305,7 +310,9 @@ impl Leader {
     }
 }
 
-/// Data that only the leader holds. All of it is reset when this server begins to lead.
+/// Data that only the leader holds. It is a struct of its own so that it can be lent out apart from
+/// the rest of `Leader`, for example to `Leader::writes`. All of it is reset when this server
+/// begins to lead.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
@@ -316,7 +323,8 @@ pub(crate) struct LeaderState {
     /// log entry for the upgrade may not be applied yet.
     pub level: Level,
     /// The cluster's mode, which says whether it accepts writes. This includes a change of mode
-    /// that is in the log but not applied yet.
+    /// that is in the log but not applied yet. `None` if no mode was ever set, in which case the
+    /// cluster serves normally.
     pub mode: Option<Mode>,
     /// The Raft ids of the members that are running, including this server. The `replica::members`
     /// module updates the set at each tick.

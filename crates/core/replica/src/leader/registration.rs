@@ -4,6 +4,9 @@
 //! registers itself, and regularly restores what is missing: its node, the `consul` service, and
 //! the check `serfHealth`. The `node_reconciliation` module maintains the status of that check.
 //!
+//! `own_registration` brings outdated rows up to date. `OwnRegistration::tick` only looks for
+//! removed rows, and then registers the service and all checks again, even those that remain.
+//!
 //! Source: transcripts catalog/basic, health/basic.
 
 use std::time::Duration;

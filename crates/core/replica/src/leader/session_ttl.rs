@@ -23,7 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
-    /// Sessions whose destruction has been proposed, and may already be in the log.
+    /// Sessions whose destruction has been proposed, and may already be in the log. `disarm`
+    /// removes a session when it has ended, and `arm` when its TTL restarts.
     ending: SortedSet<SessionId>,
     /// The sessions that may be ended by a write that is in the log but not applied yet, such as
     /// the deregistration of their node. The value is the log index of that write.
@@ -34,7 +35,7 @@ pub(crate) struct SessionTtl {
     /// the lock delay.
     at_risk: SortedMap<SessionId, u64>,
     /// Sessions whose creation is in the log but may not be applied yet, each with the index of
-    /// that log entry.
+    /// that log entry. `forget_beginnings` removes the applied ones.
     beginning: SortedMap<SessionId, u64>,
 }
 
@@ -77,23 +78,27 @@ impl SessionTtl {
     /// applied.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // `at_risk` lists the sessions that unapplied writes may end. The leader uses it to
-            // keep others from taking those sessions' locks before the lock delay has started.
-            //
-            // The write at `index` registers a node under an id that is not in the catalog yet. An
-            // earlier, unapplied write may give that id to a node with another name. The write at
-            // `index` would then rename that node, which ends its sessions. The earlier write has
-            // already put those sessions in `at_risk`, but the list does not say which write
-            // concerned which node id. So keep every listed session until the write at `index` is
-            // applied.
-            self.at_risk
-                .retain(|_, earlier_index| *earlier_index > applied);
-            for earlier_index in self.at_risk.values_mut() {
-                *earlier_index = index;
-            }
+            self.prolong_pending_risks(index, applied);
         }
         self.at_risk
             .extend(risk.sessions.into_iter().map(|id| (id, index)));
+    }
+
+    /// Keeps all sessions that are now at risk in that state until the write at `index` is applied.
+    /// That write registers a node under an id that is not in the catalog yet, so it is unknown
+    /// which sessions it ends. For example:
+    ///
+    /// 1. An earlier, unapplied write gives that id to node `a`, and puts its sessions at risk.
+    /// 2. The write at `index` registers node `b` with the same id. That renames `a`, which ends
+    ///    its sessions.
+    ///
+    /// `at_risk` does not say which write concerned which node id, so all its sessions are kept.
+    fn prolong_pending_risks(&mut self, index: u64, applied: u64) {
+        self.at_risk
+            .retain(|_, earlier_index| *earlier_index > applied);
+        for earlier_index in self.at_risk.values_mut() {
+            *earlier_index = index;
+        }
     }
 
     /// Records that the log entry at `index` creates the session `id`, and is not applied on this
