@@ -162,6 +162,7 @@ fn run_help(console: &mut Console, mut topic: Vec<String>) -> u8 {
         warn_of_ignored(console, surplus);
         topic = command.words().map(str::to_owned).collect();
     }
+    // Dispatch again, as if the user had typed `TOPIC -help`.
     topic.push("-help".to_owned());
     run(console, &topic)
 }
@@ -180,16 +181,22 @@ fn program_help(console: &Console) -> String {
 /// `code`.
 fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
     let has_failed = code != 0;
-    if matches!(command.run, Run::Parent) {
-        // `kv list -help` succeeds by showing the help of `kv`, but the user should still learn
-        // that `list` does not exist. So a success gets the hint too, unless the program is invoked
-        // as `consul`.
-        let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
-        if has_failed || (names_subcommand && !console.is_consul()) {
-            return suggestion::unknown_command(command.name, rest);
-        }
-    } else if has_failed && !console.is_consul() {
+    let is_parent = matches!(command.run, Run::Parent);
+    if is_parent && has_failed {
+        return suggestion::unknown_command(command.name, rest);
+    }
+    // The remaining hints are left out if the program is invoked as `consul`.
+    if console.is_consul() {
+        return None;
+    }
+    if has_failed {
         return suggestion::instead_of_arguments(command.name, rest);
+    }
+    // `kv list -help` succeeds by showing the help of `kv`, but the user should still learn that
+    // `list` does not exist.
+    let names_subcommand = rest.first().is_some_and(|word| !word.starts_with('-'));
+    if is_parent && names_subcommand {
+        return suggestion::unknown_command(command.name, rest);
     }
     None
 }

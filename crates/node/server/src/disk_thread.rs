@@ -91,6 +91,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
+                // This works like `turns.take`, and also marks the request for a turn as handled,
+                // so that the next write wakes this thread again.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -125,8 +127,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let mut handle_output = |output| match output {
                 LogOutput::Event(event) => {
                     log_event(event);
-                    // Queue the log's event for Raft, and process the queue right here. Waking the
-                    // Raft thread would cost more than handling the event.
+                    // Process the log's event right here, because waking the Raft thread would cost
+                    // more than handling it. Unlike `send`, `push` queues the event without waking
+                    // that thread, and `turns.take` then runs the replica.
                     replica.push(ReplicaJob::Input(Input::Log(event)));
                     replica.turns.take();
                 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tribune_base::entropy::random_uuid;
 use tribune_disk::{DirLock, FileDisk, LockError};
 use tribune_replica::boot::{self, BootError};
-use tribune_replica::recovery::{RecoveryError, Survivor};
+use tribune_replica::recovery::{RecoveryError as ReplicaError, Survivor};
 use tribune_storage::{DiskError, OpenError, WalOptions, read_log};
 
 use super::data_dir::LOG_DIR;
@@ -29,8 +29,7 @@ pub struct SurvivingServer {
     _lock: DirLock,
 }
 
-/// Why a cluster cannot be recovered from a data directory. Besides wrapping the `replica` crate's
-/// `RecoveryError`, this covers failures to lock the directory and to read or write its files.
+/// Why a cluster cannot be recovered from a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The path does not exist, or is not the data directory of a server.
@@ -67,7 +66,7 @@ pub enum RecoverError {
     Load(#[from] BootError),
     /// This server's data cannot be turned into a cluster with this server as its only member.
     #[error(transparent)]
-    Recovery(#[from] RecoveryError),
+    Recovery(#[from] ReplicaError),
 }
 
 impl SurvivingServer {
@@ -95,7 +94,7 @@ impl SurvivingServer {
         let identity = Identity::read(&data_dir)?.ok_or_else(no_server)?;
         // An earlier recovery may have been interrupted.
         let identity = finish(identity, &mut data_dir, &log_dir)?;
-        let log = read_log(&log_dir, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;
+        let log = read_log(&log_dir, &WalOptions::default())?.ok_or(ReplicaError::NoCluster)?;
         let data = Survivor::load(&log_dir, log, identity.raft_id())?;
         Ok(SurvivingServer {
             identity,
@@ -145,13 +144,14 @@ pub(super) fn finish(
     data_dir: &mut FileDisk,
     log_dir: &FileDisk,
 ) -> Result<Identity, RecoverError> {
-    let Some(incarnation) = identity.recovered.take() else {
+    let Some(pending_incarnation) = identity.recovered.take() else {
         return Ok(identity);
     };
     let log = read_log(log_dir, &WalOptions::default())?;
+    // `boot::writer` returns the Raft id of the lone server that has written the log.
     let raft_id_in_log = log.and_then(|log| boot::writer(&log));
-    if raft_id_in_log == Some(raft_id(incarnation)) {
-        identity.incarnation = incarnation;
+    if raft_id_in_log == Some(raft_id(pending_incarnation)) {
+        identity.incarnation = pending_incarnation;
     }
     identity.save(data_dir)?;
     Ok(identity)

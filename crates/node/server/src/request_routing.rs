@@ -49,14 +49,14 @@ async fn route_read(
 ) -> Result<Arc<SharedAnswer>, ClusterError> {
     server.admit_read(&read)?;
     // `prepare` returns a connection to the primary datacenter if the read must be forwarded there.
-    // Otherwise it returns `None`, and the read is answered locally. In that case, if the caller's
-    // ACL token is unknown in this datacenter, `prepare` first tries to fetch the token from the
-    // primary.
+    // Otherwise it readies the local read, by trying to fetch the caller's ACL token from the
+    // primary if that token is unknown here.
     if token_lookup::concerns(server, &query, &read.caller)
         && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
         let read = Read {
-            // This marks the read as forwarded, so that it cannot travel in a loop.
+            // `Source::Agent` marks an internal read, which the receiver does not forward again. So
+            // the read cannot travel in a loop.
             source: Source::Agent,
             ..read
         };
@@ -107,6 +107,8 @@ impl Cluster for Server {
             if asks_agents {
                 Box::pin(calls::ask_for_tokens(self)).await;
             }
+            // A restore must also keep the tokens with which other datacenters replicate from this
+            // one, or their replication would break.
             if let SignalOutcome::Tokens(tokens) = &mut outcome {
                 tokens.extend(
                     Box::pin(federation_driver::calls::replication_tokens(self, &caller)).await,

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -33,7 +34,7 @@ use tribune_state::mesh_ca::CaRoot;
 use tribune_storage::{Disk, LogWriter, OpenError, RecoveredLog, Wal, WalOptions};
 
 use super::client_agents::accepted::ClientConnections;
-use super::disk_thread::DiskThread;
+use super::disk_thread::{DiskJob, DiskThread};
 use super::handle::{Profile, Server};
 use super::identity::{Identity, IdentityError};
 use crate::backup_export::EXPORTS_MAX;
@@ -201,24 +202,11 @@ pub fn start(
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
 
-    // Load the replica. A server with a disk also gets a thread that writes the Raft log.
-    let (replica, disk_and_sender, disk_thread) = match disk {
-        None => {
-            let replica = Replica::in_memory(replica_config, clock.now());
-            (replica.map_err(BootError::from)?, None, None)
-        }
-        Some(disk) => {
-            let (wal, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
-            log_recovery(&recovered);
-            check_log_end(&recovered, &config.identity)?;
-            let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
-            let thread =
-                DiskThread::new(LogWriter::new(wal), disk.clone(), job_sender.clone(), clock);
-            let disk_job_sender = thread.job_sender.clone();
-            let running_thread = spawn_thread(DISK_THREAD, move || thread.run())?;
-            (replica, Some((disk, disk_job_sender)), Some(running_thread))
-        }
-    };
+    let LoadedReplica {
+        replica,
+        disk_and_sender,
+        disk_thread,
+    } = load_replica(disk, replica_config, &config.identity, &job_sender, clock)?;
     let restore_ms = clock.now().as_secs_f64() * 1e3;
     metrics.raft.restore_duration.set(restore_ms);
 
@@ -236,14 +224,7 @@ pub fn start(
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
     let datacenter = config.rpc.datacenter.clone();
-    // The RPC port verifies certificates against the built-in CA's roots in the replicated state.
-    // The port was set up before that state was loaded, so give it a callback now.
-    let state = shared.clone();
-    config
-        .rpc
-        .access
-        .state
-        .get_or_init(|| Box::new(move || state.view()));
+    share_state_with_rpc_port(&config.rpc, shared.clone());
 
     let driver = Driver {
         connections: Connections::start(
@@ -304,6 +285,52 @@ pub fn start(
         agents: Some(ClientConnections(agent_receiver)),
     };
     Ok((server, control))
+}
+
+/// A replica that is ready to run. The disk's parts are `None` for a server without a disk.
+struct LoadedReplica {
+    replica: Replica,
+    /// The log directory, and the sender of jobs to the disk thread.
+    disk_and_sender: Option<(FileDisk, Sender<DiskJob>)>,
+    disk_thread: Option<JoinHandle<()>>,
+}
+
+/// Loads the replica from `disk`, and starts the thread that writes the Raft log. Without a disk,
+/// creates the replica in memory.
+fn load_replica(
+    disk: Option<FileDisk>,
+    replica_config: ReplicaConfig,
+    identity: &Identity,
+    job_sender: &JobSender,
+    clock: Clock,
+) -> Result<LoadedReplica, ServerError> {
+    let Some(disk) = disk else {
+        return Ok(LoadedReplica {
+            replica: Replica::in_memory(replica_config, clock.now()).map_err(BootError::from)?,
+            disk_and_sender: None,
+            disk_thread: None,
+        });
+    };
+    let (wal, recovered) = Wal::open(disk.clone(), WalOptions::salted(random_u64()))?;
+    log_recovery(&recovered);
+    check_log_end(&recovered, identity)?;
+    let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
+    let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), job_sender.clone(), clock);
+    let disk_job_sender = thread.job_sender.clone();
+    let running_thread = spawn_thread(DISK_THREAD, move || thread.run())?;
+    Ok(LoadedReplica {
+        replica,
+        disk_and_sender: Some((disk, disk_job_sender)),
+        disk_thread: Some(running_thread),
+    })
+}
+
+/// Lets the RPC port read the replicated state, whose built-in CA roots it needs to verify
+/// certificates. The port was set up before that state was loaded, so it gets a callback now.
+fn share_state_with_rpc_port(rpc: &RpcConfig, shared: Arc<Shared>) {
+    rpc.access
+        .state
+        .get_or_init(|| Box::new(move || shared.view()));
 }
 
 /// Registers the gauges that are computed on each read of the metrics.

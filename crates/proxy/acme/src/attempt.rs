@@ -83,11 +83,14 @@ pub(crate) async fn run(
     if let Some(challenge) = early.and_then(|early| early.challenge) {
         record.challenge = Some(challenge);
     }
+    let lock_key = keys.order(name);
     let save_and_lock = [
         txn::cas(keys.name(name), to_json(&record), index),
-        lock(&keys.order(name), NO_CHALLENGE.to_vec(), session),
+        lock(&lock_key, NO_CHALLENGE.to_vec(), session),
     ];
     shared.cluster.commit(&save_and_lock).await?;
+    // A client's TLS handshake for this name can trigger an early retry. Forget the handshakes so
+    // far, so that the same one cannot trigger a second retry.
     shared.store.visits.forget(name);
 
     let transport = Transport::new(shared.config.trusted.clone());
@@ -101,6 +104,7 @@ pub(crate) async fn run(
         account_index: 0,
         is_order_invalid: false,
     };
+    // `obtain` may fail or be cancelled midway, so it notes in `attempt` what the cleanup needs.
     let outcome = match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await {
         Ok(outcome) => outcome,
         Err(_) => Err(AcmeError::Outage(
@@ -227,8 +231,8 @@ impl Attempt<'_> {
 
     /// Publishes the challenge, and waits until every running balancer is ready to answer it.
     async fn publish_challenge(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
-        let key = self.shared.config.keys.order(self.name);
-        self.commit(vec![lock(&key, to_json(challenge), self.session)])
+        let lock_key = self.shared.config.keys.order(self.name);
+        self.commit(vec![lock(&lock_key, to_json(challenge), self.session)])
             .await?;
         let is_answered = |snapshot: &Option<Arc<Snapshot>>| {
             snapshot
@@ -319,7 +323,8 @@ impl Attempt<'_> {
     async fn finish(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
         let keys = &self.shared.config.keys;
         ops.push(txn::set(keys.name(self.name), to_json(&self.record)));
-        ops.push(txn::delete(keys.order(self.name)));
+        let lock_key = keys.order(self.name);
+        ops.push(txn::delete(lock_key));
         self.commit(ops).await
     }
 

@@ -51,6 +51,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             .map(str::to_owned);
         // Never sleep for long, because the wall clock may be changed or the machine suspended.
         let mut pause = FILES_POLL_INTERVAL;
+        // Plan nothing until the KV state, the session and the wanted host names are all known.
         if let (Some(snapshot), Some(session), Some(wanted)) = (snapshot, session, shared.wanted())
         {
             let now_ms = wall_ms();
@@ -89,6 +90,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 pause = pause.min(Duration::from_millis(wake_ms - now_ms));
             }
         }
+        // Plan again when a step is due, a job has finished, or an input of the plan has changed.
         tokio::select! {
             () = sleep(pause) => {}
             // A job that panics would leave its host name in `busy_names`. That needs no handling,
@@ -197,14 +199,10 @@ impl Job {
     async fn ask_when_to_renew(
         &self,
         shared: &Shared,
-        record: Versioned<NameRecord>,
+        mut record: Versioned<NameRecord>,
     ) -> Result<(), AcmeError> {
         let key = shared.config.keys.name(&self.name);
-        let Versioned {
-            value: mut record,
-            index,
-        } = record;
-        let Some(issued) = &mut record.certificate else {
+        let Some(issued) = &mut record.value.certificate else {
             return Ok(());
         };
         let Some(id) = issued.renewal_id.clone() else {
@@ -214,7 +212,7 @@ impl Job {
         issued.schedule_renewal_info(no_retry_after, wall_ms());
         shared
             .cluster
-            .commit(&[txn::cas(&key, to_json(&record), index)])
+            .commit(&[txn::cas(&key, to_json(&record.value), record.index)])
             .await?;
 
         let transport = Transport::new(shared.config.trusted.clone());
@@ -226,11 +224,8 @@ impl Job {
         // Read the record again for its current modify index. Our own write has changed that index,
         // and another load balancer may have changed the record too.
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
-        let Versioned::<NameRecord> {
-            value: mut record,
-            index,
-        } = Versioned::or_default(pair.as_ref());
-        let Some(issued) = &mut record.certificate else {
+        let mut newest: Versioned<NameRecord> = Versioned::or_default(pair.as_ref());
+        let Some(issued) = &mut newest.value.certificate else {
             return Ok(());
         };
         if issued.renewal_id != Some(id) {
@@ -242,7 +237,7 @@ impl Job {
         issued.schedule_renewal_info(transport.last_response().retry_after_ms, wall_ms());
         shared
             .cluster
-            .commit(&[txn::cas(&key, to_json(&record), index)])
+            .commit(&[txn::cas(&key, to_json(&newest.value), newest.index)])
             .await
     }
 

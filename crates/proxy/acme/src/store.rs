@@ -105,8 +105,9 @@ impl Store {
         self.loading_until.send_modify(|_| {});
     }
 
-    /// Returns a receiver that wakes when the certificates change. It also wakes when the initial
-    /// loading of certificates from the cluster's KV store begins or ends.
+    /// Returns a receiver that wakes when the certificates change, and when their initial loading
+    /// from the KV store begins or ends. Its value is the deadline of that loading, if it is
+    /// running.
     pub(crate) fn changes(&self) -> watch::Receiver<Option<Instant>> {
         self.loading_until.subscribe()
     }
@@ -130,6 +131,7 @@ impl Issuer for Store {
         let held = certificates.get(&*name);
         let is_missing_or_expired = held.is_none_or(|held| held.info().not_after_s < now_s());
         if is_missing_or_expired {
+            // Note that a client has visited this name, which can speed up the next order.
             self.visits.note(&name);
         }
         held.map(|held| held.certificate.key.clone())
@@ -138,14 +140,14 @@ impl Issuer for Store {
     fn wait_for<'a>(&'a self, server_name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut changes = self.changes();
-            let Some(deadline) = *changes.borrow() else {
+            let loading_deadline = *changes.borrow();
+            let Some(deadline) = loading_deadline else {
                 return;
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // If the certificate is missing, `certificate` also sets a flag that a client has
-                // asked for this name, which can speed up the next order. That side effect is
-                // harmless here, because the waiting TLS handshake sets the same flag anyway.
+                // `certificate` notes a visit if the certificate is missing. That is harmless
+                // here, because the waiting TLS handshake notes the same visit anyway.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

@@ -70,6 +70,8 @@ impl Edge {
             counters: Counters::default(),
             tls_host_changes: watch::Sender::new(()),
         };
+        // The routes have no plans until `publish` attaches them. No request can see them before
+        // that, because `shared` has not been handed out yet.
         let shared = Arc::new(Shared::new(state.routing.clone(), certificates));
         state.publish(&changes, &shared);
         Edge {
@@ -134,14 +136,15 @@ impl Edge {
         let rows = Rows::new(rows, departed_nodes);
         let mut state = lock(&self.state);
         let keep_routes_for = state.backends.away_time(service, &rows);
-        let changes = match keep_routes_for {
-            Some(_) => state.routing.table.set_down(service),
-            None => state
-                .routing
-                .table
-                .set_service(service, &rows.registrations()),
+        let may_come_back = keep_routes_for.is_some();
+        let table = &mut state.routing.table;
+        let changes = if may_come_back {
+            table.set_down(service)
+        } else {
+            table.set_service(service, &rows.registrations())
         };
-        let is_gone = rows.is_empty() && keep_routes_for.is_none();
+        // The backends forget the service only once it has no instances and is not expected back.
+        let is_gone = rows.is_empty() && !may_come_back;
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);

@@ -28,7 +28,7 @@ pub(crate) struct OpenExchange {
     /// The number of the route's steps (middleware such as authentication or header edits), up to
     /// and including the last one that the request has reached and that edits response headers.
     /// Only those steps get to edit the response, in reverse order.
-    response_steps: Cell<usize>,
+    reached_step_count: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
     /// The permits that this request holds from limits on concurrent requests. They are released
@@ -70,13 +70,14 @@ impl OpenExchange {
         self.route.get_or_init(|| entry.clone());
     }
 
-    /// Records that the request has reached the route's middleware with the index `position`.
+    /// Arranges for the route's steps (its middleware) from the index `position` down to 0 to edit
+    /// the response. This only records the position: `answer` makes the edits once the response is
+    /// ready.
     ///
-    /// Middleware can edit the response as well as the request. When the response is ready,
-    /// `answer` applies those edits in reverse order, from the index `position` down to 0. So if
-    /// some middleware refuses the request, the middleware after it does not edit the response.
+    /// The position is that of a step which the request has reached. So if some step refuses the
+    /// request, the steps after it do not edit the response.
     pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
-        self.response_steps.set(position + 1);
+        self.reached_step_count.set(position + 1);
         self.is_secure.set(is_secure);
     }
 
@@ -107,7 +108,7 @@ impl OpenExchange {
     }
 
     fn change_response(&self, plan: &Plan, headers: &mut HeaderMap) {
-        for step in plan.steps.iter().take(self.response_steps.get()).rev() {
+        for step in plan.steps.iter().take(self.reached_step_count.get()).rev() {
             if let PlannedStep::ResponseHeaders(edits) = step {
                 edits.apply_to_response(headers, self.is_secure.get());
             }

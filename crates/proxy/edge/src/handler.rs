@@ -96,7 +96,8 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Decides whether to forward the request, respond to it or refuse it.
+    /// Decides whether to forward the request, respond to it or refuse it. This takes the same
+    /// steps as the async methods, but synchronously, so that most requests need no future.
     pub fn decide(mut self, head: &'a mut Parts) -> MaybePending<'a> {
         let has_all_routes = self.session.port.shared.is_complete();
         let routing = self.session.port.shared.routing.load();
@@ -215,16 +216,19 @@ impl<'a> RequestHandler<'a> {
         }
         self.check_tls_host(routing, head)?;
 
-        let Found { entry, path } =
-            match self.with_request(head, |request| routing.table.lookup(request)) {
-                Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
-                // No route from the configuration file matches, and a service tag that has not been
-                // read yet may define the right one.
-                _ if !has_all_routes => return Ok(Lookup::Unknown),
-                Ok(found) => found,
-                Err(LookupError::NoRoute) => return Err(not_found()),
-                Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
-            };
+        let lookup = self.with_request(head, |request| routing.table.lookup(request));
+        let is_from_config_file = lookup
+            .as_ref()
+            .is_ok_and(|found| matches!(found.entry.route.origin, Origin::Settings { .. }));
+        if !is_from_config_file && !has_all_routes {
+            // A service tag that has not been read yet may define the right route.
+            return Ok(Lookup::Unknown);
+        }
+        let Found { entry, path } = match lookup {
+            Ok(found) => found,
+            Err(LookupError::NoRoute) => return Err(not_found()),
+            Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
+        };
         if let Some(exchange) = &self.exchange {
             exchange.set_route(entry);
         }
@@ -295,8 +299,9 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    /// Runs the route's steps from `next_step` on. Stops before an authentication, because that is
-    /// asynchronous.
+    /// Runs the route's steps from `next_step` on, and advances `next_step` past each one. Stops
+    /// before an authentication, because that is asynchronous. `finish` runs that step and advances
+    /// past it.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,

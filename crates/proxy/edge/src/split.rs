@@ -28,6 +28,7 @@ enum Counting {
 
 impl Counting {
     fn count(self, split: &PlannedSplit, now: Duration) -> usize {
+        // A backend has no selection if its connection settings, such as TLS, could not be set up.
         let Some(selection) = split.slot.selection() else {
             return 0;
         };
@@ -85,16 +86,16 @@ pub(crate) fn choose(
 /// as having one. If it counted as empty, the backend whose fetch finished first would get all
 /// clients, and sticky cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // The catalog lists no healthy instance for this backend. The backend keeps its former
-    // instances as a last resort, in case their agents are only restarting. But nothing checks
-    // their health meanwhile. So report zero working instances, which sends the traffic to the
-    // route's other backends if possible.
+    // A backend is away if the catalog lists no healthy instance, and it keeps its former ones in
+    // case their agents are only restarting. Nothing checks their health meanwhile, so prefer the
+    // route's other backends.
     if selection.is_away() {
         return 0;
     }
     let works = |target: &&Target| !target.is_ejected(now) && !target.instance.is_drained;
-    let is_being_fetched = !selection.is_known && age < UNREAD_TIME_MAX;
-    selection.targets().filter(works).count() + usize::from(is_being_fetched)
+    let is_being_fetched = !selection.is_known;
+    let assumed_instances = usize::from(is_being_fetched && age < UNREAD_TIME_MAX);
+    selection.targets().filter(works).count() + assumed_instances
 }
 
 /// How long a new backend of a route gets its share of the requests while its instances are still

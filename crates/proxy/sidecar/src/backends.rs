@@ -92,10 +92,10 @@ impl Backends {
         for target in targets {
             let identity = identity_for(target, identity);
             let existing = self.find(target, limits, identity).cloned();
-            let is_reusable = existing
+            let is_up_to_date = existing
                 .as_ref()
                 .is_some_and(|planned| planned.has_current_files());
-            if is_reusable {
+            if is_up_to_date {
                 backends.push(existing);
                 continue;
             }
@@ -115,6 +115,7 @@ impl Backends {
                     };
                     monitor.warn(message, &target.source.name, &error.to_string());
                     fault = Some(format!("{}: {error}", target.source.name));
+                    // Keep the backend with the outdated TLS files, if there is one.
                     backends.push(existing);
                 }
             }
@@ -195,14 +196,14 @@ impl Planned {
         } = &target.source;
         // The certificates of a mesh service must name its datacenter. A prepared query may fail
         // over to another datacenter, so it gets the empty string, which accepts any.
-        let datacenter = if *kind == SourceKind::Mesh {
+        let expected_datacenter = if *kind == SourceKind::Mesh {
             datacenter.to_lowercase()
         } else {
             String::new()
         };
         let expected = Arc::new(Expected {
             service: watch::Sender::new(name.clone()),
-            datacenter,
+            datacenter: expected_datacenter,
         });
         let (tls, server_name) = match kind {
             SourceKind::Address | SourceKind::Catalog => {
@@ -301,8 +302,9 @@ fn balancer_settings(target: &Target) -> LoadBalancer {
             _ => Policy::RoundRobin,
         },
         connect_timeout: positive_or(target.connect_timeout, CONNECT_TIMEOUT),
-        // The balancer's `response_timeout` covers only the response's head. It must not fire
-        // before the timeout for the whole response (Consul's `RequestTimeout`).
+        // The balancer's `response_timeout` covers only the response's head, and its
+        // `request_timeout` the whole response (Consul's `RequestTimeout`). The first must not fire
+        // before the second.
         response_timeout: whole_response_timeout.max(RESPONSE_TIMEOUT),
         request_timeout: positive_or(whole_response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)

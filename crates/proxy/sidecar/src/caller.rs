@@ -25,6 +25,9 @@ use crate::tls::{
     Expected, Identity, certified_from_pem, client_config, identity_of, set_own_certificate,
 };
 
+/// An `Identity` without a certificate of its own, which can only verify peers.
+type TrustStore = Identity;
+
 /// The mesh identity of one service. It survives reloads of the load balancer's configuration.
 pub struct Caller {
     service: String,
@@ -39,9 +42,8 @@ pub struct Caller {
 struct Credentials {
     /// The identity in the caller's own certificate.
     id: Option<ServiceIdentity>,
-    /// The trust domain and the CA roots, with which the certificates of callees are verified. This
-    /// `Identity` has no certificate of its own.
-    trust: Option<Arc<Identity>>,
+    /// The trust domain and the CA roots, with which the certificates of callees are verified.
+    trust: Option<Arc<TrustStore>>,
 }
 
 /// Why a response of the agent cannot be used. No variant quotes the response, because it may
@@ -124,7 +126,7 @@ impl Caller {
             // connections.
             earlier.distrust_all();
         }
-        let trust = Identity::trusting(&trust_domain, &pem);
+        let trust = TrustStore::trusting(&trust_domain, &pem);
         self.credentials
             .send_modify(|credentials| credentials.trust = Some(trust.into()));
         Ok(())
@@ -204,6 +206,8 @@ impl Callee {
             ));
         };
         let expected = Expected {
+            // `Expected` takes a channel because the service of a prepared query can change. This
+            // service does not, so nothing is sent on the channel.
             service: watch::Sender::new(self.service.clone()),
             datacenter,
         };
@@ -212,7 +216,7 @@ impl Callee {
 
     /// Returns the current roots and the callee's datacenter, or `None` until the caller has both a
     /// certificate and roots.
-    fn trust_and_datacenter(&self) -> Option<(Arc<Identity>, String)> {
+    fn trust_and_datacenter(&self) -> Option<(Arc<TrustStore>, String)> {
         let credentials = self.caller.credentials.borrow();
         let caller_datacenter = &credentials.id.as_ref()?.datacenter;
         let datacenter = if self.datacenter.is_empty() {

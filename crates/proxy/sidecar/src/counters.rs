@@ -36,7 +36,7 @@ const AFTER_FAILURE_S: u64 = 60;
 /// destination service.
 ///
 /// `requests`, `errors` and `denied` are never reset, because the proxy's metrics show them as
-/// running totals.
+/// running totals. The other fields start again with each report.
 pub(crate) struct Counters {
     /// The calls that were allowed. The others are counted in `denied`.
     requests: AtomicU64,
@@ -48,12 +48,20 @@ pub(crate) struct Counters {
     cause: LastCause,
 }
 
-/// The running totals of a `Counters` at one moment.
+/// The running totals of a `Counters` at one moment. The difference between two of these gives the
+/// `Calls` of a report.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub requests: u64,
     pub errors: u64,
     pub denied: u64,
+}
+
+/// True if the first request, the first error or the first denial has occurred since `before`.
+fn has_first_of_a_kind(before: Counts, now: Counts) -> bool {
+    (before.requests == 0 && now.requests > 0)
+        || (before.errors == 0 && now.errors > 0)
+        || (before.denied == 0 && now.denied > 0)
 }
 
 impl Default for Counters {
@@ -145,12 +153,9 @@ impl Incoming {
             was_allowed: totals.requests > 0,
         };
         let tally = Tally::of_received(&calls);
-        let has_first_event = (before.requests == 0 && totals.requests > 0)
-            || (before.errors == 0 && totals.errors > 0)
-            || (before.denied == 0 && totals.denied > 0);
         let is_period_due = second.is_multiple_of(PERIOD_S) && totals != before;
         let is_reminder_due = second.is_multiple_of(REMINDER_S) && totals != Counts::default();
-        let is_due = has_first_event
+        let is_due = has_first_of_a_kind(before, totals)
             || self.pace.is_urgent(second, tally)
             || is_period_due
             || is_reminder_due;
@@ -272,7 +277,9 @@ impl Outgoing {
         if errors > 0 {
             self.reports_until = second + AFTER_FAILURE_S;
         }
-        (second < self.reports_until).then_some(sent)
+        // Sent calls are reported only for a while after a failure, and are otherwise discarded.
+        let has_failed_recently = second < self.reports_until;
+        has_failed_recently.then_some(sent)
     }
 
     /// Returns true once the proxy has stopped calling this destination, and no failed calls are

@@ -24,6 +24,10 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
+/// The most pairs of source and destination that are stored at all. Even when new callers share the
+/// source `*`, each new destination adds a pair, so this bounds the memory. Calls of further pairs
+/// get counters that nobody reads.
+const PAIRS_HARD_MAX: usize = 2 * PAIRS_MAX;
 /// The most pairs of services in one `Report::Traffic`, for incoming and for outgoing calls each.
 /// That keeps the report below the agent's limit on the size of a request, even with latencies.
 const REPORTED_PAIRS_MAX: usize = 100;
@@ -111,16 +115,14 @@ impl Monitor {
         };
         let mut state = self.state();
         let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        // Count further callers together under `*`. A caller without a certificate keeps its empty
-        // name, which is what keeps its calls out of the reports to the agent.
-        if !is_below_soft_limit && !source.is_empty() {
+        // A caller without a certificate keeps its empty name, which is what keeps its calls out of
+        // the reports to the agent.
+        let has_certificate = !source.is_empty();
+        if !is_below_soft_limit && has_certificate {
             WILDCARD.clone_into(&mut key.source);
         }
-        // With `PAIRS_MAX` pairs of caller and destination, new callers share the name `*`. But
-        // each new destination would still add a pair, so stop at twice that number to bound the
-        // memory. Calls of further pairs get counters that nobody reads.
         let is_below_hard_limit =
-            state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
+            state.pairs.len() < PAIRS_HARD_MAX || state.pairs.contains_key(&key);
         let counters = if is_below_hard_limit {
             state.pairs.entry(key).or_default().counters.clone()
         } else {
@@ -294,8 +296,9 @@ impl State {
 
 /// Turns the call statistics of one service into reports of limited size for the agent.
 ///
-/// The older format `Report::Calls` is used whenever it can hold all the data. Older agents and
-/// servers refuse `Report::Traffic`, and the proxy must then send a second request.
+/// `Report::Traffic` carries a whole `CallReport`, but older agents and servers refuse it, and the
+/// proxy must then send a second request. So the older format `Report::Calls`, which has only
+/// counts, is used whenever it can hold all the data.
 fn split_into_reports(mut calls: CallReport) -> Vec<Report> {
     if fits_older_format(&calls) {
         let counts = calls.counts();

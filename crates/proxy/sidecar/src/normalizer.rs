@@ -69,11 +69,10 @@ impl Normalizer {
                 format!("the mesh rejects {what}"),
             ))
         };
-        if self.underscores != Treatment::Keep {
-            let had_underscores = remove_all(&mut head.headers, |name| name.contains('_'));
-            if had_underscores && self.underscores == Treatment::Reject {
-                return refused("headers with underscores");
-            }
+        let had_underscores = self.underscores != Treatment::Keep
+            && remove_all(&mut head.headers, |name| name.contains('_'));
+        if had_underscores && self.underscores == Treatment::Reject {
+            return refused("headers with underscores");
         }
 
         remove_identity(&mut head.headers);
@@ -90,8 +89,10 @@ impl Normalizer {
             if self.escaped_slashes == Treatment::Reject {
                 return refused("escaped slashes");
             }
+            // The decoded slashes may have formed new `.` or `..` segments, so resolve those.
             set_path(head, path::normalized(&unescaped).into_owned())?;
             if self.escaped_slashes == Treatment::Redirect {
+                // The redirect must name the final path, so merge its slashes first if required.
                 self.normalize_path(head)?;
                 return redirect_to(head).map(Some);
             }
@@ -109,8 +110,8 @@ impl Normalizer {
     /// slashes if the settings ask for that.
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
         match path::normalized(head.uri.path()) {
-            // The path is already in its normal form. There are no slashes to merge either, because
-            // `path::normalized` always returns `Cow::Owned` for a path that contains `//`.
+            // `path::normalized` borrows a path only if it is already in its normal form and
+            // contains no `//`. So there are no slashes to merge either.
             Cow::Borrowed(_) => Ok(()),
             Cow::Owned(path) if self.merges_slashes => set_path(head, path::merged(&path)),
             Cow::Owned(path) => set_path(head, path),

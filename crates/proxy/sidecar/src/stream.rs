@@ -40,16 +40,15 @@ pub enum ProxyName {
 pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) -> Task<Error> {
     boxed(async move {
         let mut has_ever_connected = false;
-        // The last logged reason for getting no updates. It is empty while the stream works.
-        let mut last_warning = String::new();
+        // The last logged reason for getting no updates. It is `None` while the stream works.
+        let mut last_warning: Option<String> = None;
         // The time of the first 404 in the current run of 404 responses. The agent answers with 404
         // if it does not know this proxy.
         let mut unknown_since = None;
         loop {
             let why = match open(&client, &name, has_ever_connected).await {
                 Ok(download) => {
-                    if !last_warning.is_empty() {
-                        last_warning.clear();
+                    if last_warning.take().is_some() {
                         tracing::info!("the proxy is connected to its agent again");
                     }
                     has_ever_connected = true;
@@ -77,12 +76,12 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
                 // exiting.
                 let _ = updates.send(Update::Unregistered).await;
             }
-            if why != last_warning {
+            if last_warning.as_ref() != Some(&why) {
                 tracing::warn!(
                     why,
                     "the proxy gets no updates from its agent, and keeps its last configuration"
                 );
-                last_warning = why;
+                last_warning = Some(why);
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -101,19 +100,17 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     if is_running {
         params.push(("running", "true"));
     }
-    // The agent answers the request below with a 404 in two cases: it does not know this proxy, or
-    // it is too old to know one of the query parameters. Only in the second case does it help to
-    // retry with fewer parameters. The text of the error tells the two apart.
+    // A 404 means either that the agent does not know this proxy, or that it is too old to know a
+    // query parameter. The text of the error tells the two apart.
     let is_unknown_proxy = |error: &Error| {
         error
             .to_string()
             .contains(&unknown_local_service(proxy_value))
     };
     match raw::stream(client, ROUTE, &params).await {
-        // An older agent may not know the query parameters `format` (which asks for a newer
-        // encoding of the configuration) and `running` (which says that the proxy is reconnecting).
-        // If the proxy connects to that agent's gRPC port, an unknown parameter causes a 404. So
-        // after a 404 that is not about an unknown proxy, try again without these two parameters.
+        // The gRPC port of an older agent answers with 404 if it does not know `format` (which asks
+        // for a newer encoding of the configuration) or `running`. Try again without these two
+        // query parameters.
         Err(error) if error.status() == Some(404) && !is_unknown_proxy(&error) => {
             raw::stream(client, ROUTE, &[(proxy_param, proxy_value)]).await
         }

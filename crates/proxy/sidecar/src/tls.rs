@@ -102,9 +102,11 @@ impl Identity {
         }
     }
 
-    /// Applies a service's new certificate and CA roots. Returns the `Identity` that the caller
-    /// must store instead of `old`. Returns `Ok(None)` if `old` belongs to the same trust domain,
-    /// and so was updated in place.
+    /// Applies a service's new certificate and CA roots.
+    ///
+    /// - If `old` belongs to the same trust domain, it is updated in place, and the result is
+    ///   `None`.
+    /// - Otherwise the result is a new `Identity`, which the caller must store instead of `old`.
     pub(crate) fn renew(
         old: Option<&Arc<Identity>>,
         new: &Certificate,
@@ -120,9 +122,8 @@ impl Identity {
         }
         let identity = Arc::new(Identity {
             service: new.service.clone(),
-            ..Identity::trusting(&new.trust_domain, NO_ROOTS)
+            ..Identity::trusting(&new.trust_domain, &new.roots)
         });
-        identity.set_roots(&new.roots);
         set_own_certificate(&identity.own, key);
         Ok(Some(identity))
     }
@@ -183,12 +184,12 @@ impl Identity {
         expected: Option<&Expected>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let role = if expected.is_some() {
+        let peer_role = if expected.is_some() {
             Role::Server
         } else {
             Role::Client
         };
-        chain::verify(leaf, intermediates, &self.roots.borrow(), role, now)?;
+        chain::verify(leaf, intermediates, &self.roots.borrow(), peer_role, now)?;
         self.check_peer(leaf, expected)
             .map_err(|error| Error::Other(rustls::OtherError(Arc::new(error))))
     }
@@ -329,6 +330,9 @@ async fn handshake_until_verified(
     mut tls: ClientConnection,
     mut stream: TcpStream,
 ) -> io::Result<()> {
+    // The loop ends as soon as the server's messages complete the handshake. The client's last
+    // messages are then queued in `tls`, but are not written, because writing comes first in each
+    // round.
     while tls.is_handshaking() {
         let mut bytes = Vec::new();
         while tls.wants_write() {

@@ -23,6 +23,9 @@ install these scripts.
     ..Command::LOCAL
 };
 
+/// The script for bash. `$2` is the word being completed, and `$next` lists what may follow the
+/// words before it. If that list starts with a flag (`$next == -*`) but the word does not start
+/// with `-`, the script offers nothing, and bash falls back to file names.
 const BASH: &str = r#"_tribune() {
     local next
     case "${COMP_WORDS[*]:1:COMP_CWORD-1} " in
@@ -32,6 +35,8 @@ const BASH: &str = r#"_tribune() {
 complete -o default -F _tribune {program}
 "#;
 
+/// The script for zsh. `$PREFIX` is the word being completed. File names are offered under the same
+/// condition as in bash, and also if no subcommand or flag matches.
 const ZSH: &str = r#"#compdef {program}
 _tribune() {
     local next
@@ -60,7 +65,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
 
     // The shell uses the first case that matches, so the order is reversed to put each subcommand
-    // before its parent.
+    // before its parent. The top level has an empty name, so its pattern is a space and `*`. That
+    // matches when no word has been typed, because the templates append a space to the words.
     let mut cases = String::new();
     for (name, next) in next_words().into_iter().rev() {
         let case = if template == FISH {

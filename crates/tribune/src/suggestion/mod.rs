@@ -50,10 +50,11 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
 /// A phrase that matches without typos wins. Typos are allowed only against the full names of
 /// Tribune's commands, so that `lb route` yields `lb routes`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
-    let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
-    let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
-    let misspelled = || best_match(whole_names, name, arguments);
-    let found = spelled_right.or_else(misspelled)?;
+    let without_typos = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
+    let found = without_typos.or_else(|| {
+        let full_command_names = command_phrases().filter(|phrase| phrase.omitted == 0);
+        best_match(full_command_names, name, arguments)
+    })?;
     Some(format!("\nDid you mean {}?", alternatives(&found.lines)))
 }
 
@@ -80,15 +81,15 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
 ///    login` yields `login`.
 /// 3. A subcommand of `parent` that matches `words` with a misspelling.
 pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
-    let under_parent = best_match(phrases(), parent, words);
+    let under_parent = match best_match(phrases(), parent, words) {
+        Some(found) if found.is_spelled_right() => return found.lines,
+        misspelled_or_none => misspelled_or_none,
+    };
     // The user is more likely to have put a real command under the wrong parent, as in `acl login`,
     // than to have misspelled a subcommand.
     let at_top_level =
         best_match(command_phrases(), NO_PARENT, words).filter(Match::is_exact_and_unique);
-    let found = match under_parent {
-        Some(found) if found.is_spelled_right() => Some(found),
-        _ => at_top_level.or(under_parent),
-    };
+    let found = at_top_level.or(under_parent);
     found.map(|found| found.lines).unwrap_or_default()
 }
 

@@ -211,8 +211,8 @@ async fn carry_out(
     }
 
     // The servers' gossip tags decide whether Consul's agents treat them as servers, so wait until
-    // the tags match the new mode. Skip that for standby, which only pauses the writes of a serving
-    // cluster and does not hide its servers.
+    // the tags match the new mode. Standby is about pausing writes, so a change to standby does not
+    // wait for the tags, whichever mode came before.
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
@@ -489,7 +489,9 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
+        // Whether Consul's agents see this member as a server right now.
         offered: poses_as_server && is_pool_open_to_consul,
+        // Whether the server's setting asks for that, even if the server is hidden for now.
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })
 }

@@ -28,6 +28,9 @@ use crate::{Server, calls, datacenter_tunnel};
 /// The maximum number of agents from other datacenters that one server serves. The rest of its
 /// capacity is reserved for the agents of its own datacenter.
 const REMOTE_AGENTS_MAX: usize = 4096;
+/// The address under which all connections from other datacenters are counted together. It is
+/// 0.0.0.0, which no real peer has.
+const ALL_REMOTE_AGENTS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The queue of client agent connections that the server port has accepted.
 #[derive(Debug)]
@@ -52,8 +55,10 @@ impl ClientConnections {
                 continue;
             };
             let first = &connection.first;
+            let is_server_full = agents.len() >= AGENTS_MAX;
+            // If both limits are reached, the refusal names the limit for the agent's address.
             let admission = match CountedConnection::admit(&counts, first, address, &server) {
-                Ok(_) if agents.len() >= AGENTS_MAX => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
+                Ok(_) if is_server_full => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
                 admission => admission,
             };
             let agent = NewAgent {
@@ -234,12 +239,12 @@ impl CountedConnection {
         address: IpAddr,
         server: &Server,
     ) -> Result<CountedConnection, AgentRefusal> {
+        // `Hop::FromServer` marks a connection from a server of another datacenter. `Hop::To`, by
+        // contrast, comes from an agent that asks this server to relay its connection.
         let is_remote = matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer)));
         if is_remote {
-            // Count all relayed connections under 0.0.0.0, which no real peer has.
-            let shared_address = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;
-            return CountedConnection::new(counts, shared_address, limit)
+            return CountedConnection::new(counts, ALL_REMOTE_AGENTS, limit)
                 .ok_or(AgentRefusal::TooManyRemoteAgents(limit));
         }
         let limit = server.agents_per_address_max();

@@ -69,19 +69,17 @@ async fn follow(
 
     // Rarely used futures are boxed, so that the task of an idle stream stays small.
     let (mut reader, single_service) = Box::pin(begin(handler, query)).await?;
+    // A seal lists the instances of one service, so a query for anything else gets no seals.
     let service_to_seal = if wants_seals { single_service } else { None };
-    let sends_seals = service_to_seal.is_some();
-    if !sends_seals {
-        // A client agent can ask for a signed list of a service's instances after each batch of
-        // changes, which this task then has to produce. This subscription needs no such lists. So
-        // let the changes be written straight to the connection, which saves waking this task.
-        // `reader.next` then yields only the batches that could not be sent at once.
+    if service_to_seal.is_none() {
+        // This task need not sign a list of instances after each batch of changes. So let the
+        // batches be written straight to the connection, which saves waking this task.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
     loop {
         let next_seal_due = async {
-            if sends_seals {
+            if service_to_seal.is_some() {
                 Box::pin(sleep(SEAL_INTERVAL)).await
             } else {
                 pending().await
@@ -91,6 +89,7 @@ async fn follow(
             Box::pin(send_seal(handler, service, caller)).await;
         }
         tokio::select! {
+            // After `send_directly`, this yields only the batches that could not be sent at once.
             batch = reader.next() => Box::pin(handler.send_rows(batch?.shared().clone())).await,
             () = next_seal_due => {}
         }

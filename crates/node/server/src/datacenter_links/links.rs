@@ -231,6 +231,7 @@ async fn test_peer(
             Err(error) if link > broken_stage(error) => {
                 direction.result(link, LinkState::Untested, "")
             }
+            // The connection has opened, or has failed only at a later stage.
             _ => direction.result(link, LinkState::Ok, &endpoints),
         });
     }
@@ -368,8 +369,8 @@ async fn test_data(
     };
     let (remote_report, token_error) = match timeout(ASK_TIME_MAX, ask_remote).await {
         Ok(Ok(answer)) => answer,
-        result => {
-            let is_old = matches!(result, Ok(Err(ClusterError::UnknownRequest)));
+        timeout_or_error => {
+            let is_old = matches!(timeout_or_error, Ok(Err(ClusterError::UnknownRequest)));
             let reason = if is_old {
                 "runs an earlier version"
             } else {
@@ -391,10 +392,12 @@ async fn test_data(
     // are enabled in this datacenter.
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    let primary_here =
-        primary_to_compare(&local_report, has_acl_here, &remote_report, has_acl_there);
-    let primary_there =
-        primary_to_compare(&remote_report, has_acl_there, &local_report, has_acl_here);
+    let (primary_here, primary_there) = primaries_to_compare(
+        &local_report.primary,
+        has_acl_here,
+        &remote_report.primary,
+        has_acl_there,
+    );
     tests.push(compare_primaries(outbound, primary_here, primary_there));
 
     let token_test = if !has_acl_there {
@@ -410,24 +413,25 @@ async fn test_data(
     tests
 }
 
-/// Returns the primary datacenter that `report` names, for the check that two datacenters agree on
-/// their primary. Returns an empty name if the check should ignore this side's primary.
-///
-/// A datacenter with ACLs needs a primary, so its name is returned. If only one side has ACLs, the
-/// side without them gets an empty name, so that the check reports this misconfiguration. If
-/// neither side has ACLs, only the service mesh can need a primary, so the names are compared only
-/// if both are set.
-fn primary_to_compare<'a>(
-    report: &'a DatacenterReport,
-    has_acl_enabled: bool,
-    other_report: &DatacenterReport,
-    other_has_acl_enabled: bool,
-) -> &'a str {
-    let are_both_set = !report.primary.is_empty() && !other_report.primary.is_empty();
-    if has_acl_enabled || (are_both_set && !other_has_acl_enabled) {
-        report.primary.as_str()
-    } else {
-        ""
+/// Returns the names of the local and the remote primary, for the check that two datacenters agree
+/// on their primary. A name that the check should ignore is replaced by `NO_PRIMARY`.
+fn primaries_to_compare<'a>(
+    primary_here: &'a str,
+    has_acl_here: bool,
+    primary_there: &'a str,
+    has_acl_there: bool,
+) -> (&'a str, &'a str) {
+    const NO_PRIMARY: &str = "";
+    let are_both_set = !primary_here.is_empty() && !primary_there.is_empty();
+    match (has_acl_here, has_acl_there) {
+        // A datacenter with ACLs needs a primary.
+        (true, true) => (primary_here, primary_there),
+        // ACLs on only one side are a misconfiguration, which must show up as a mismatch.
+        (true, false) => (primary_here, NO_PRIMARY),
+        (false, true) => (NO_PRIMARY, primary_there),
+        // Without ACLs, only the service mesh can need a primary, so a missing one is no mismatch.
+        (false, false) if are_both_set => (primary_here, primary_there),
+        (false, false) => (NO_PRIMARY, NO_PRIMARY),
     }
 }
 

@@ -196,7 +196,8 @@ async fn wait_while(condition: impl Fn() -> bool) {
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let snapshot = CurrentContext::of(server);
     let context = snapshot.context();
-    let token = snapshot.context().token();
+    let token = context.token();
+    // The primary's scopes are ACL data (`Access`) and configuration entries (`Entries`).
     let scopes_of_primary = context.owned_scopes();
     for scope in scopes_of_primary {
         // The position in the primary's log up to which this datacenter has replicated `scope`.
@@ -206,7 +207,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             .streams()
             .get(&scope)
             .and_then(|stream| stream.cursor);
-        let is_scope_current = if cursor.is_some() {
+        let is_first_replication_done = cursor.is_some();
+        let is_scope_current = if is_first_replication_done {
             let query = CopyQuery {
                 scope,
                 after: cursor,
@@ -217,10 +219,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             // There is no `answer` if the primary runs a version that is too old for the query.
             answer.is_some_and(|answer| !answer.has_news)
         } else {
-            // This datacenter has not finished its first replication of `scope`, so it has no log
-            // position from which to ask the primary for newer changes. Rely on the replication
-            // task's status instead. Do not wait for ACL data (`Access`), because the mesh does not
-            // need the primary's tokens.
+            // There is no log position yet from which to ask the primary for newer changes, so rely
+            // on the replication task's status. The mesh does not wait for ACL data.
             scope == CopyScope::Access || has_task_caught_up(server, &scope)
         };
         if !is_scope_current {
@@ -240,20 +240,19 @@ fn has_task_caught_up(server: &Server, scope: &CopyScope) -> bool {
 /// Proposes the commands in this datacenter, in order. Returns false if the precondition of a
 /// command no longer holds.
 ///
-/// If the commands store data that was replicated from another datacenter, `source` names that
-/// datacenter, and is recorded as the reason for the writes. For any other commands, `source` is
-/// empty.
+/// `copied_from` names the datacenter from which the data was replicated, and is recorded as the
+/// reason for the writes. It is empty if the commands store no replicated data.
 fn store<'a>(
     server: &'a Server,
-    source: &'a str,
+    copied_from: &'a str,
     commands: Vec<Command>,
 ) -> BoxFuture<'a, Result<bool, CopyError>> {
     Box::pin(async move {
-        let is_replicated = !source.is_empty();
+        let is_replicated = !copied_from.is_empty();
         let note = is_replicated.then(|| {
             Box::new(WriteNote {
                 address: None,
-                reason: format!("copied from datacenter {source}"),
+                reason: format!("copied from datacenter {copied_from}"),
             })
         });
         for command in commands {

@@ -1,9 +1,10 @@
 //! Routes a write to the datacenter that owns its rows: this one, or the primary.
 //!
-//! `write` retries, `attempt` chooses where the write goes, and `pass_on` forwards it. A datacenter
-//! that is sent a write for the primary's rows, but is not the primary, answers `Refusal::NotOwner`
-//! with the primary's name. An `Origin` identifies a write, so that a retry is applied only once.
-//! An `Err` passes on a `ClusterError`. A failure that needs its own message is a refusal.
+//! `attempt` chooses where a write goes, and answers `Refusal::NotOwner` with the primary's name if
+//! another datacenter has sent it here by mistake. `pass_on` forwards a write, and follows such
+//! names for a few hops. If `NotOwner` remains, `write` pauses and starts again. An `Origin`
+//! identifies a write, so that a retry is applied only once. A failure that needs its own message
+//! is an `Ok` with a refusal, whereas an `Err` passes on a `ClusterError`.
 //!
 //! Invariant: only the server that received a write from a client forwards it. Any other datacenter
 //! applies the write or names the primary, so no write can travel in a loop.
@@ -54,16 +55,15 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
 
 /// Applies a write in this datacenter, or forwards it to the primary datacenter if it changes rows
 /// that are replicated from there. While the role of primary passes to another datacenter, a
-/// client's write is retried for up to `MOVE_WAIT_MAX`. The argument `write` holds the options,
-/// such as the caller.
+/// client's write is retried for up to `MOVE_WAIT_MAX`.
 pub async fn write(
     server: &Server,
     mut command: Command,
-    write: Write,
+    options: Write,
     origin: Option<Origin>,
     sender: WriteSender,
 ) -> Result<Outcome, ClusterError> {
-    check_datacenter(write.datacenter.as_deref(), &server.profile.datacenter)?;
+    check_datacenter(options.datacenter.as_deref(), &server.profile.datacenter)?;
     let until = Instant::now() + MOVE_WAIT_MAX;
     loop {
         let is_global_acl_change =
@@ -71,7 +71,7 @@ pub async fn write(
         if is_global_acl_change {
             await_owner(server, until).await;
         }
-        let outcome = attempt(server, &mut command, &write, origin, sender).await?;
+        let outcome = attempt(server, &mut command, &options, origin, sender).await?;
         if let Some(method) = deleted_auth_method(&command, &outcome)
             && let Some(remaining) = await_token_deletion(server, method, until).await
         {

@@ -1,6 +1,9 @@
 //! Writes the CA's ledger, which records how long each root is still needed, and asks other
-//! datacenters which roots they have and need. See ADR 8. `ca::context` bundles the CA's state and
-//! settings, whereas `server.context()` tells which datacenter is the primary.
+//! datacenters which roots they have and need. See ADR 8.
+//!
+//! `hold_root` extends a root's time before a certificate is signed. `survey` collects the reports
+//! of other datacenters, and records them if this one is the primary. `copy_from_primary` keeps a
+//! secondary ready for promotion. `forget` drops a removed datacenter from the ledger.
 
 use std::time::Duration;
 
@@ -114,9 +117,8 @@ pub(super) async fn copy_from_primary(
         secondary,
         report: &report,
     };
-    // The primary datacenter records which CA root each datacenter has received. Copy that record
-    // into this secondary datacenter, which needs it to replace roots safely if it is ever promoted
-    // to primary.
+    // Copy the primary's list of datacenters, which says which CA root each one has received. This
+    // secondary needs that list to replace roots safely if it is ever promoted to primary.
     let commands = datacenters::writes_to_copy(
         ca::context(server, &server.state()),
         &server.wan_datacenters(),
@@ -136,12 +138,13 @@ pub(crate) async fn forget(
     caller: Caller,
 ) -> Result<(), ClusterError> {
     forget_here(server, name).await?;
-    let current = server.context();
-    if current.context().is_primary() || !server.mesh().settings.is_enabled {
+    let snapshot = server.context();
+    let federation = snapshot.context();
+    if federation.is_primary() || !server.mesh().settings.is_enabled {
         return Ok(());
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
-    match ask_datacenter(server, current.context().primary(), call, caller).await {
+    match ask_datacenter(server, federation.primary(), call, caller).await {
         // An operator has removed the datacenter `name`, so we have asked the primary to stop
         // keeping old CA roots for it. `UnknownRequest` means that the primary runs an older
         // version of Tribune. That version keeps no list of the datacenters that need old roots, so

@@ -118,10 +118,14 @@ impl Inbox {
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;
-            // Run Raft and the state machine on this thread, to process the queued messages. If
-            // another thread is already running them, `take` does not wait. It wakes the server's
-            // main Raft thread, which processes the messages afterwards.
-            self.replica.turns.take();
+            self.run_replica();
         }
+    }
+
+    /// Runs Raft and the state machine on this thread, to process the queued messages. If another
+    /// thread is already running them, this does not wait. It wakes the server's main Raft thread,
+    /// which processes the messages afterwards.
+    fn run_replica(&self) {
+        self.replica.turns.take();
     }
 }

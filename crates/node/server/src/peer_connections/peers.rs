@@ -159,6 +159,7 @@ impl Peers {
                 // because Raft learns about a server only from the introduction on a new
                 // connection.
                 peer = Peer::dial(self, id, &peer.address);
+                peer.is_listed = false;
                 peer.is_found = true;
             }
             peers.insert(id, peer);
@@ -208,9 +209,11 @@ impl Peers {
 struct Peer {
     address: String,
     /// True if Raft needs to reach this peer, for example because it is a member of the cluster.
+    /// `keep_listed` sets and clears this flag.
     is_listed: bool,
     /// True if the peer was discovered through the gossip pool. This keeps the connections to it
-    /// open even if it is not a member of the cluster yet.
+    /// open even if it is not a member of the cluster yet. `add_found` sets this flag, and it is
+    /// cleared when the peer leaves the pool or another server answers at its address.
     is_found: bool,
     consensus: Arc<Outbox>,
     requests: Arc<Outbox>,

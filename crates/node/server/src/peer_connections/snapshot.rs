@@ -109,8 +109,10 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Answers requests for parts of snapshots until the connection closes. `is_proven` is false if
-    /// the other server runs Tribune's first version, which sends shorter requests.
+    /// Answers requests for parts of snapshot files until the connection closes.
+    ///
+    /// `is_proven` is true if the other server has proved in the handshake that it knows the gossip
+    /// key. Servers of Tribune's first release cannot do that, and their requests lack the Raft id.
     pub async fn serve(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -128,11 +130,13 @@ impl SnapshotTransfers {
             let term = request.try_get_u64_le()?;
             let offset = request.try_get_u64_le()?;
             // Only a server to which we have offered a snapshot may copy one.
-            let may_copy = match request.try_get_u64_le() {
-                Ok(requester) => self.access.snapshot_readers().contains(&requester),
+            let may_copy = if is_proven {
+                let requester = request.try_get_u64_le()?;
+                self.access.snapshot_readers().contains(&requester)
+            } else {
                 // Tribune's first version sends no Raft id, but must still be able to catch up. So
                 // allow the request if a snapshot was offered to any server.
-                Err(_) => !self.access.snapshot_readers().is_empty(),
+                !self.access.snapshot_readers().is_empty()
             };
             let read = move |disk: &mut dyn Disk| {
                 if may_copy {
@@ -186,10 +190,9 @@ impl SnapshotTransfers {
                     failures_in_a_row = 0;
                     retry = Retry::new(RETRY_DELAY_MAX);
                     let partial = download.take();
-                    let progress =
-                        with_disk(disk, move |disk| add_part(disk, snapshot, partial, &part))
-                            .await??;
-                    match progress {
+                    let write = move |disk: &mut dyn Disk| add_part(disk, snapshot, partial, &part);
+                    let write_result = with_disk(disk, write).await?;
+                    match write_result? {
                         Progress::Incomplete(partial) => download = Some(partial),
                         Progress::Complete(fetched) => return Ok(fetched),
                     }

@@ -5,7 +5,8 @@ use tribune_mesh_control_core::FailoverRank;
 use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
 use tribune_state::catalog::{CatalogBody, ServiceRead};
 use tribune_state::prepared_query::execute::{Execution, QueryTarget, ServiceQuery, selects};
-use tribune_state::{Body, Index, query};
+use tribune_state::query::instances as instances_query;
+use tribune_state::{Body, Index};
 
 /// Who runs a prepared query: a client that asks once, a watch, or a mesh proxy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +63,8 @@ pub(super) async fn candidate(
         service: target.service.as_str().into(),
         ..ServiceRead::default()
     };
-    let wanted = query::instances(ServiceRead {
+    // With `connect`, this read finds the instances that accept mesh connections, such as proxies.
+    let wanted = instances_query(ServiceRead {
         connect: query.connect,
         ..service_read.clone()
     });
@@ -81,9 +83,12 @@ pub(super) async fn candidate(
     if purpose == Purpose::Upstream {
         let mut behind_proxies = None;
         if has_proxies(&instances) {
-            let service_instances = cluster.read(query::instances(service_read), read).await?;
+            // The health of the instances behind the proxies counts too, so read the service again
+            // without `connect`.
+            let service_instances = cluster.read(instances_query(service_read), read).await?;
             let is_filtered = service_instances.shared().answer().is_filtered;
             let subset = None;
+            // This is `None` if ACLs hide all of those instances.
             behind_proxies = ServiceBehindProxies::new(&service_instances, is_filtered, subset);
         }
         rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();

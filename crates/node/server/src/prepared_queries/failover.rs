@@ -25,7 +25,8 @@ const NEXT_AFTER: Duration = Duration::from_millis(800);
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Runs a prepared query against its failover targets in order, until one of them has instances
-/// that can serve requests. `best` is the result from this datacenter.
+/// that can serve requests. `best` is the result from this datacenter. `dependencies.targets` must
+/// already hold the local target, and each target that is asked is appended to it.
 ///
 /// If no target has such instances, returns the least bad ones according to `FailoverRank`. For
 /// example, instances that an operator is taking out of service are preferred to failing ones. If
@@ -62,29 +63,34 @@ pub(super) async fn fail_over(
     let mut in_flight = FuturesUnordered::new();
     let deadline = Instant::now() + FAILOVER_TIME_MAX;
     let targets = &mut dependencies.targets;
+    // Each round asks one more target, and waits for one answer from any target asked so far.
     while !best.ends_failover() && Instant::now() < deadline {
         if let Some(target) = remaining.next() {
             targets.push((target.clone(), None));
             in_flight.push(ask(target));
         }
-        let wait_until = if remaining.len() == 0 {
+        let round_end = if remaining.len() == 0 {
             deadline
         } else {
-            Instant::now() + NEXT_AFTER
+            (Instant::now() + NEXT_AFTER).min(deadline)
         };
-        match timeout_at(wait_until.min(deadline), in_flight.next()).await {
-            Ok(Some(Ok(answer))) => {
+        let Ok(finished) = timeout_at(round_end, in_flight.next()).await else {
+            // No datacenter has answered in time. Ask the next one in the failover order, and keep
+            // waiting for the earlier ones too.
+            continue;
+        };
+        let Some(result) = finished else {
+            // Every target has answered or failed.
+            break;
+        };
+        match result {
+            Ok(answer) => {
                 record_index(targets, &answer);
                 if answer.replaces(&best) {
                     best = answer;
                 }
             }
-            Ok(Some(Err(error))) => tracing::debug!(%error, "a failover skips a datacenter"),
-            // Every target has answered or failed.
-            Ok(None) => break,
-            // No datacenter has answered in time. Ask the next one in the failover order, and keep
-            // waiting for the earlier ones too.
-            Err(_elapsed) => {}
+            Err(error) => tracing::debug!(%error, "a failover skips a datacenter"),
         }
     }
     Execution {

@@ -45,9 +45,9 @@ pub(crate) async fn call(
     let result = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(result.map(|(execution, _)| execution)),
-        // Besides the result, return the index of each piece of data that the prepared query has
-        // read. A watch or a proxy uses those indexes in blocking queries, to wait until the result
-        // may have changed. A DNS lookup uses the same list to see which datacenters did not
+        // Despite its name, `ExecutedForWatch` also serves proxies and DNS. It adds the index of
+        // each piece of data that the prepared query has read. A watch or a proxy uses those
+        // indexes in blocking queries, and a DNS lookup uses them to see which datacenters did not
         // answer.
         _ => CallOutcome::ExecutedForWatch(result),
     })
@@ -66,16 +66,17 @@ async fn execute(
     let datacenter = server.datacenter.to_owned();
     let definition_read = Read {
         consistency,
+        // This marks an internal read, which is exempt from the rate limits.
         source: Source::Agent,
         ..Read::of(&Caller::Server)
     };
-    let rows = home
+    let resolved = home
         .read(
             query::prepared(PreparedRead::Resolve(request.name.clone())),
             definition_read,
         )
         .await?;
-    let mut definition = match &*rows {
+    let mut definition = match &*resolved {
         // A successful `Resolve` has exactly one row. A missing query is an error.
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(error) => return Ok(Err(error.clone())),
@@ -93,6 +94,7 @@ async fn execute(
     let service_query = &definition.service;
     let read = Read {
         consistency,
+        // The read of the instances counts against the rate limits, like a client's own read.
         source: Source::Http,
         ..Read::of(&caller)
     };
@@ -102,7 +104,7 @@ async fn execute(
     };
     let at_home = candidate(home, &home_target, service_query, read.clone(), purpose).await?;
     let mut dependencies = Dependencies {
-        definitions: rows.shared().answer().index,
+        definitions: resolved.shared().answer().index,
         targets: vec![(home_target, Some(at_home.index))],
         connect: service_query.connect,
     };

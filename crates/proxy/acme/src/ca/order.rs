@@ -1,8 +1,9 @@
 //! The steps that get a certificate for one host name from an ACME CA: place an order, pick its
 //! challenge, request validation, finalize the order, and download the certificate.
 //!
-//! Each step does nothing if the order is past it, so that the steps also continue an order that
-//! was interrupted. Source: RFC 8555, sections 7.4 and 7.5.
+//! The steps also continue an order that was interrupted. The caller checks that the order is ready
+//! before `finalize`; the other steps on an order do nothing if the order is past them. Source: RFC
+//! 8555, sections 7.4 and 7.5.
 
 use std::time::Duration;
 
@@ -47,16 +48,9 @@ pub(crate) async fn place(
             Ok(order) => return Ok(order),
             Err(error) => error,
         };
-        // Order again without the `replaces` field if it may have caused the error. The CA may also
-        // refuse the field, perhaps because another order already replaces that certificate.
-        //
         // The ACME library's error has no HTTP status, so take it from the transport.
         let status = transport.last_response().status;
-        let lacks_feature = matches!(error, Error::Unsupported(_));
-        // If the CA creates the order but ignores the field, the ACME library returns an error.
-        let has_ignored_field = status == StatusCode::CREATED;
-        let is_about_field = lacks_feature || has_ignored_field || is_permanent_refusal(status);
-        if !is_about_field {
+        if !may_be_caused_by_replaces(&error, status) {
             return Err(transport.explain(error));
         }
     }
@@ -64,6 +58,17 @@ pub(crate) async fn place(
         .new_order(&NewOrder::new(&identifiers))
         .await
         .map_err(|error| transport.explain(error))
+}
+
+/// True if a new order may have failed because of its `replaces` field, which names the old
+/// certificate. Such an order is worth placing again without the field.
+fn may_be_caused_by_replaces(error: &Error, status: StatusCode) -> bool {
+    let lacks_feature = matches!(error, Error::Unsupported(_));
+    // If the CA creates the order but ignores the field, the ACME library returns an error.
+    let has_ignored_field = status == StatusCode::CREATED;
+    // The CA may also refuse the field, perhaps because another order already replaces that
+    // certificate.
+    lacks_feature || has_ignored_field || is_permanent_refusal(status)
 }
 
 /// Fetches an existing order from the CA. Returns `None` if the CA no longer has it, or if it was

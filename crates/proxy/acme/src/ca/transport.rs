@@ -34,8 +34,10 @@ pub(crate) struct Transport {
     last: Arc<Mutex<LastResponse>>,
 }
 
-/// The status and `Retry-After` of the CA's last response. The default value means that no
-/// response has arrived.
+/// The status and `Retry-After` of the CA's last response.
+///
+/// If no response has arrived, the default value is used. Its status is 200, so that a failure to
+/// connect is not taken for an error status from the CA.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LastResponse {
     pub status: StatusCode,
@@ -78,7 +80,9 @@ impl Transport {
         response.map_err(Error::Other)
     }
 
-    /// Converts an error of the most recent request, taking its response status into account.
+    /// Converts an error of the ACME library into an `AcmeError`. The library's error lacks the
+    /// HTTP status, so this uses the status that `send` has recorded. Call it before the next
+    /// request replaces that status.
     pub fn explain(&self, error: Error) -> AcmeError {
         classify(&error, self.last_response().status)
     }

@@ -163,8 +163,11 @@ impl Holder {
                 continue;
             };
 
-            let is_written = session.is_some() && written_value.as_ref() == Some(&value);
-            let error = self.hold(&mut session, &value, is_written).await.err();
+            let is_value_unchanged = written_value.as_ref() == Some(&value);
+            let error = self
+                .hold(&mut session, &value, is_value_unchanged)
+                .await
+                .err();
             let has_succeeded = error.is_none();
             if has_succeeded {
                 written_value = Some(value);
@@ -205,29 +208,27 @@ impl Holder {
     /// Makes sure that this task has a live Consul session, and that a KV key locked by that
     /// session contains `value`.
     ///
-    /// Pass true for `is_written` if `value` has already been written with the current session. In
-    /// that case the function skips the write, unless the session has expired or the key has been
-    /// deleted.
+    /// `is_value_unchanged` is true if the previous call has stored the same `value`. The write is
+    /// then skipped, unless the session has ended or the key has been deleted.
     async fn hold(
         &self,
         session: &mut Option<String>,
         value: &[u8],
-        mut is_written: bool,
+        is_value_unchanged: bool,
     ) -> Result<(), AcmeError> {
-        let id = match session.clone() {
-            Some(id) if self.renew(&id).await? => id,
+        let (id, is_same_session) = match session.clone() {
+            Some(id) if self.renew(&id).await? => (id, true),
             _ => {
                 // Clear `session` first, so that an expired id is not kept if creating a new one
                 // fails. The KV key is named after the session, so it must be written again.
                 *session = None;
-                is_written = false;
-                session.insert(self.create().await?).clone()
+                (session.insert(self.create().await?).clone(), false)
             }
         };
         let key = format!("{}{id}", self.folder);
         // Somebody may have deleted the KV key since we wrote it. Check that before writing it
         // again, because every write adds an entry to the Raft log.
-        if is_written {
+        if is_same_session && is_value_unchanged {
             let checked = self.cluster.commit(&[txn::check_session(&key, &id)]).await;
             if checked.is_ok() {
                 return Ok(());

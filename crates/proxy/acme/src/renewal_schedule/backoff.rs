@@ -87,14 +87,12 @@ impl NameRecord {
     /// unchanged for the backoff's full length. `age_ms` is how long the caller has seen the record
     /// unchanged.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
-        // After a failed attempt to order a certificate, the next attempt must wait until
-        // `retry_ms`. But the machine that stored `retry_ms` may have had a clock that was far
-        // ahead. It stored `last_attempt_ms` with the same clock, so the difference between the two
-        // is still the right length of the pause. End the pause at `retry_ms`, or once this record
-        // has been unchanged for that length of time (`age_ms`), whichever comes first.
+        // Both timestamps come from the same clock, so their difference is the right length of the
+        // pause even if that clock was wrong.
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
-        let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
+        let end_by_own_clock_ms = now_ms.saturating_add(remaining_ms);
+        let pause_end_ms = self.retry_ms.min(end_by_own_clock_ms);
         match &self.certificate {
             Some(issued) => issued.due_ms(now_ms).max(pause_end_ms),
             None => pause_end_ms,
@@ -111,9 +109,9 @@ impl NameRecord {
         }
     }
 
-    /// Records the start of an attempt to order a certificate. The retry is scheduled right away,
-    /// as if the CA had not answered. Otherwise, restarting a load balancer during an attempt would
-    /// skip the backoff.
+    /// Records the start of an attempt to order a certificate. The attempt is counted as an outage
+    /// right away, and the time of the retry (`retry_ms`) is set as if the CA had not answered.
+    /// Otherwise, restarting a load balancer during an attempt would skip the backoff.
     pub fn begin(&mut self, now_ms: u64) {
         self.last_attempt_ms = now_ms;
         self.validations.begin_attempt();
@@ -131,13 +129,14 @@ impl NameRecord {
                 self.outages = 0;
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
-            // Any other error counts as an outage of the CA, and the pause depends on the number of
-            // earlier outages. `self.outages` already includes the current attempt, so subtract 1.
-            // The attempt was counted when it began, so that restarting the load balancer midway
-            // cannot skip the backoff.
-            _ => pause_after_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
+            _ => {
+                // `begin` has already counted this attempt as an outage of the CA.
+                let earlier_outages = self.outages.saturating_sub(1);
+                pause_after_ms(OUTAGE_PAUSES_MS, earlier_outages)
+            }
         };
-        let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
+        let pause_asked_by_ca_ms = attempt.retry_after_ms;
+        let mut pause_ms = backoff_ms.max(pause_asked_by_ca_ms);
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
             // Pause at least until the CA's rate limit allows another validation. The subtraction

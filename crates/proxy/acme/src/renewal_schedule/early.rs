@@ -111,8 +111,8 @@ impl FailedValidations {
     /// Records that the CA has failed to validate a host name, and returns the time at which the CA
     /// allows the next validation.
     ///
-    /// `refusals` is the number of orders for this host name that the CA has refused for any
-    /// reason, including the order that has just failed.
+    /// `refusals` counts the refused orders for this host name, including the one that has just
+    /// failed. A failed validation is only one kind of refusal, and the only kind that adds debt.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
         // Cap the debt from earlier failures, because it may have been stored by another load
         // balancer whose clock is far ahead.
@@ -124,12 +124,7 @@ impl FailedValidations {
 
         let rate_limit_wait_ms = wait_for_room_ms(debt_ms, 1);
         let allowed_at_ms = now_ms + rate_limit_wait_ms.max(attempt.retry_after_ms);
-        // If port 80 or 443 has not been tried, the operator may fix the failure by opening it, and
-        // we then want to order again at once. So the retries that clients' TLS handshakes trigger
-        // must leave room for one more failed validation in the CA's rate limit.
-        let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
-        let reserved_failures = u64::from(has_untried_port);
-        let reserve_kept_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);
+        let reserve_kept_at_ms = now_ms + self.wait_to_keep_reserve_ms(debt_ms);
         let visit_at_ms = visit_pause_ms(debt_ms, refusals).map(|pause_ms| {
             (now_ms + pause_ms)
                 .max(allowed_at_ms)
@@ -141,6 +136,17 @@ impl FailedValidations {
             was_early: attempt.was_early,
         });
         allowed_at_ms
+    }
+
+    /// Returns how long a retry that a client's TLS handshake triggers must wait for room in the
+    /// CA's limit on failed validations.
+    ///
+    /// If port 80 or 443 has not been tried, the operator may fix the failure by opening it, and we
+    /// then want to order again at once. So such a retry must leave room for one more failure.
+    fn wait_to_keep_reserve_ms(&self, debt_ms: u64) -> u64 {
+        let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
+        let reserved_failures = u64::from(has_untried_port);
+        wait_for_room_ms(debt_ms, 1 + reserved_failures)
     }
 
     /// Returns true if the last certificate order failed validation, and a client's visit to the

@@ -198,6 +198,7 @@ fn deletion_time_ms(record: &NameRecord) -> u64 {
         Some(issued) => issued.not_after_ms,
         None => record.retry_ms,
     };
+    // This also covers a name whose record has no certificate because its private key was lost.
     let has_had_certificate = record.order_kind() == OrderKind::Renewal;
     let kept_days = if has_had_certificate {
         KEPT_DAYS
@@ -258,9 +259,9 @@ pub(crate) fn next_order(
 
     // It is time to order a certificate for this host name, but the CA's rate limits may still
     // force a delay.
-    let kind = record
-        .map_or(OrderKind::First, NameRecord::order_kind)
-        .with_early_retry(early_retry);
+    let usual_kind = record.map_or(OrderKind::First, NameRecord::order_kind);
+    // An early retry replaces `OrderKind::Retry` by a kind with a more generous rate limit.
+    let kind = usual_kind.with_early_retry(early_retry);
     let name_delay = if kind == OrderKind::Renewal {
         None
     } else {

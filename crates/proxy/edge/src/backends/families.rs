@@ -179,6 +179,7 @@ impl Families {
         } = &*self.config;
         let is_tcp = false;
         let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), is_tcp, balancer);
+        // This backend serves many services, so it keeps no mesh server name, which names just one.
         let tls = build_tls(&self.config, &family_key)?.map(|tls| tls.client_config);
         let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
@@ -242,11 +243,12 @@ impl Families {
         Ok((family, mesh_server_name))
     }
 
-    /// Forgets the families that have been dropped, but only when the map's size is a power of two.
-    /// Scanning at every insertion would be slow, because the map has an entry for each mesh
-    /// service that is called.
+    /// Forgets the families that have been dropped. The map has an entry for each mesh service that
+    /// is called, so a scan at every insertion would be slow. Scanning only at sizes that are
+    /// powers of two makes the scans rarer as the map grows.
     fn prune_dropped_families(&mut self) {
-        if self.by_key.len().is_power_of_two() {
+        let is_scan_due = self.by_key.len().is_power_of_two();
+        if is_scan_due {
             self.by_key
                 .retain(|_, cached| cached.family.strong_count() > 0);
         }
@@ -255,6 +257,8 @@ impl Families {
     /// Returns the TLS settings with which the backends with `family_key` connect to their
     /// instances, from the cache if possible. Returns `None` if they use no TLS.
     fn cached_tls(&mut self, family_key: &FamilyKey) -> Result<Option<FamilyTls>, BackendError> {
+        // Only the settings for TLS to instances outside the mesh are cached. They differ in
+        // nothing but whether certificates are verified, so that flag is the key of the cache.
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
             _ => return build_tls(&self.config, family_key),

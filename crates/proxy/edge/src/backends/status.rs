@@ -154,7 +154,7 @@ impl Report {
             port,
         });
         let Some(listed) = self.instances.get_mut(position) else {
-            // The instance is new, so `position` is just past the end.
+            // The report has no entry for this instance yet. Pushing puts it at `position_if_new`.
             self.instances.push(instance);
             return;
         };
@@ -165,20 +165,24 @@ impl Report {
             listed.p50 = listed.p50.max(instance.p50);
             listed.p99 = listed.p99.max(instance.p99);
         }
-        // Several backends can contain the same instance. If any of them has ejected it, report the
-        // ejection that ends last. If none has, report the instance as in use as long as at least
-        // one backend uses it.
-        let is_ejected_longer = instance.retry_in > listed.retry_in;
-        // `out` holds the reason why an instance gets no requests, so it is empty if the instance
-        // is in use.
-        let gets_requests = instance.out.is_empty();
-        let is_in_use = gets_requests && !is_ejected(listed);
-        if is_ejected_longer || is_in_use {
+        if overrides_status(&instance, listed) {
             listed.out = instance.out;
             listed.out_for = instance.out_for;
             listed.retry_in = instance.retry_in;
         }
     }
+}
+
+/// True if the report should show the status of `instance` instead of `listed`, which describes the
+/// same instance in another backend.
+///
+/// If any backend has ejected the instance, the ejection that ends last is shown. If none has, the
+/// instance is shown as in use as long as at least one backend uses it.
+fn overrides_status(instance: &BalancedInstance, listed: &BalancedInstance) -> bool {
+    let is_ejected_longer = instance.retry_in > listed.retry_in;
+    // `out` holds the reason why an instance gets no requests.
+    let gets_requests = instance.out.is_empty();
+    is_ejected_longer || (gets_requests && !is_ejected(listed))
 }
 
 fn is_ejected(instance: &BalancedInstance) -> bool {

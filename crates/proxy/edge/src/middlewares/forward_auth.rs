@@ -120,10 +120,10 @@ impl ForwardAuth {
                 backends.slot(backend, is_tcp)
             }
             AuthServer::Url(_) => {
-                // `url.host` already includes an explicit port. Otherwise add the scheme's default
-                // port.
+                // `url.port()` falls back to the scheme's default port, whereas `has_port` is true
+                // only for an explicit port. `url.host` already includes an explicit port.
                 let address = match url.port() {
-                    Some(port) if !url.has_port() => format!("{}:{port}", url.host),
+                    Some(default_port) if !url.has_port() => format!("{}:{default_port}", url.host),
                     _ => url.host.to_owned(),
                 };
                 backends.server(&address, url.is_https(), !auth.skips_verify)
@@ -236,6 +236,7 @@ impl ForwardAuth {
         if PER_MESSAGE_HEADERS.contains(&name) {
             return false;
         }
+        // `are_alike` is `is_spelling_of` in both directions, so either name may be the variant.
         if response_headers
             .iter()
             .any(|listed| are_alike(name, listed))
@@ -243,6 +244,8 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
+            // The pattern may be written for any of three spellings: `x_user` as it was sent,
+            // `X-User`, or `x-user`.
             let conventional = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&conventional)

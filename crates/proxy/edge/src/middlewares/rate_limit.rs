@@ -23,15 +23,13 @@ use super::limit_key;
 use crate::lock;
 
 pub(crate) struct RateLimit {
-    /// All rate limits keep their token buckets in one table, and this id tells their buckets
-    /// apart. It is a hash of the rate, the burst, and a number that stays the same when the route
-    /// is rebuilt and still matches the same requests. So changing the rate or the burst resets the
-    /// buckets, but changing the route's backends, for example, does not.
+    /// Tells this limit's token buckets apart from those of other limits in the shared table. It is
+    /// a hash of the rate, the burst and the id of `_counter`, so changing the rate or the burst
+    /// resets the buckets.
     id: u64,
     /// Keeps this limit's `Counter` alive, because the table of counters holds only weak
-    /// references. When the route's configuration changes, the rebuilt `RateLimit` then finds the
-    /// same `Counter`. Its id identifies the token buckets, so clients do not get fresh buckets
-    /// with each change.
+    /// references. A rebuilt route that still matches the same requests then finds the same
+    /// `Counter`, and so keeps its token buckets.
     _counter: Arc<Counter>,
     per: LimitKey,
     /// The time in which a bucket gains one token, which pays for one request.
@@ -47,9 +45,21 @@ pub(crate) struct RateLimit {
 #[derive(Default)]
 pub(crate) struct Buckets(OnceLock<Box<[BucketSet]>>);
 
-/// One row of the hash table `Buckets`, which holds the token buckets of all rate limits. A hash of
-/// the limit and the client selects a row, and the client's bucket may be in any slot of that row.
+/// A set of token buckets in the table `Buckets`. A hash of the limit and the client selects a set,
+/// and the client's bucket may be in any slot of that set.
 type BucketSet = Mutex<[Bucket; BUCKETS_PER_SET]>;
+
+/// Returns the token bucket for `key`, or else the bucket in `set` that `key` should take over.
+///
+/// The client that loses its bucket will start again with a full one, so this chooses the bucket
+/// that is closest to full already.
+fn own_or_fullest(set: &mut [Bucket; BUCKETS_PER_SET], key: u64) -> Option<&mut Bucket> {
+    set.iter_mut().min_by_key(|bucket| {
+        let belongs_to_other_client = bucket.key != key;
+        // `false` sorts first, so the client's own bucket wins.
+        (belongs_to_other_client, bucket.full_at_ns)
+    })
+}
 
 #[derive(Clone, Copy, Default)]
 struct Bucket {
@@ -96,22 +106,12 @@ impl RateLimit {
     /// until it has a token again.
     fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
         let now_ns = whole_ns(now);
-        // The table of token buckets is divided into small groups, and `set_of` returns the group
-        // that holds the bucket for `key`. It always finds a group, and no group is empty. So the
-        // two `else` branches below are never taken.
+        // Every key has a set of token buckets, and no set is empty. The two `else` branches below
+        // only avoid a panic.
         let Some(mut set) = buckets.set_of(key).map(lock) else {
             return Ok(());
         };
-        // Find the token bucket for `key`. It is the minimum, because only for that bucket is
-        // `other.key != key` false.
-        //
-        // The table has a fixed size, so if `key` has no bucket yet, it must take over another
-        // client's. That client will start again with a full bucket, so choose the bucket that is
-        // closest to full already.
-        let own_or_fullest = set
-            .iter_mut()
-            .min_by_key(|other| (other.key != key, other.full_at_ns));
-        let Some(bucket) = own_or_fullest else {
+        let Some(bucket) = own_or_fullest(&mut set, key) else {
             return Ok(());
         };
         let full_at_ns = if bucket.key == key {

@@ -37,29 +37,28 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Replaces the user and password in a `Referer` or `Host` value with `REDACTED`. Secrets in the
-/// query are redacted first, since one of them may contain an `@`.
+/// Replaces the user and password in a `Referer` or `Host` value with `REDACTED`.
+///
+/// A value without a login is returned unchanged, including its query. In any other value, secrets
+/// in the query are redacted first, since one of them may contain an `@`.
 pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     if !url.contains(&b'@') {
         return url.into();
     }
     let text = String::from_utf8_lossy(url);
     let parts = Url::split(&text);
-    // The URL contains an `@`. If it has a valid host and no `user:password@` part, the `@` is in
-    // the path or the query, and there is no login to hide.
-    if parts.login.is_none() && parts.has_valid_host() {
+    let is_at_sign_in_path_or_query = parts.login.is_none() && parts.has_valid_host();
+    if is_at_sign_in_path_or_query {
         return url.into();
     }
     let mut redacted_bytes = Vec::new();
     redact(url, &mut |piece| redacted_bytes.extend_from_slice(piece));
     let redacted = String::from_utf8_lossy(&redacted_bytes);
-    // The URL may contain a login, `user:password@`. If the password contains something like
-    // `?token=`, `redact` mistakes the end of the password for a secret query parameter, and
-    // removes that part together with the `@`. The start of the password remains, but cannot be
-    // recognised as part of a login. So if no `@` is left, hide the whole URL.
     let safe_url = if redacted.contains('@') {
         replace_login(&redacted, "REDACTED@")
     } else {
+        // `redact` has removed the `@`, as it does for a password that contains `?token=`. The
+        // start of the password remains, but is no longer recognisable as a login, so hide it all.
         "REDACTED".into()
     };
     safe_url.into_owned().into_bytes().into()

@@ -83,7 +83,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
 
     let began = Instant::now();
     let basis = current_basis(server);
+    // An election may happen while the facts are gathered, so note the Raft term before and after.
     let term_before = server.shared.role().term;
+    // This waits briefly for an election, unless the previous round found no leader either.
     let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
@@ -98,7 +100,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let was_leaderless = leader_facts.absence.is_some();
 
     let server = server.clone();
-    // `checks` caches the health checks that matter for a diagnosis, until the catalog changes.
+    // The blocking task must own its data, so it updates copies of the cached health checks and of
+    // the history. The copies replace the originals in `memory` once the round is complete.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let work = move || {

@@ -33,7 +33,8 @@ pub(super) struct UsersFile {
     users: ArcSwap<Users>,
     /// When the file is due to be read again, or `None` while it is being read.
     due_at: Mutex<Option<Duration>>,
-    /// The content of the file at the last read, or `None` if that read failed.
+    /// The content of the file at the last read, or `None` if that read failed. A read with the
+    /// same result changes and logs nothing. Before the first read, the file counts as empty.
     last_text: Mutex<Option<String>>,
 }
 
@@ -133,17 +134,19 @@ impl UsersFile {
         let path = &self.path;
         let mut last_text = lock(&self.last_text);
         let was_empty = last_text.as_deref() == Some("");
-        let content = match read(path) {
-            // `htpasswd` truncates the file before it writes, so a file that has just become empty
-            // is read once more after a short pause.
-            Ok(text) if text.is_empty() && !was_empty => {
-                std::thread::sleep(REWRITE_TIME);
-                read(path)
-            }
-            other => other,
+        let mut content = read(path);
+        // `htpasswd` truncates the file before it writes, so a file that has just become empty is
+        // read once more after a short pause.
+        let has_become_empty = !was_empty && content.as_ref().is_ok_and(String::is_empty);
+        if has_become_empty {
+            std::thread::sleep(REWRITE_TIME);
+            content = read(path);
+        }
+        let is_unchanged = match &content {
+            Ok(text) => last_text.as_ref() == Some(text),
+            // The error of a second failed read in a row is not logged again.
+            Err(_) => last_text.is_none(),
         };
-        // A second failed read in a row also counts as unchanged, so its error is not logged again.
-        let is_unchanged = content.as_ref().ok() == last_text.as_ref();
         if is_unchanged {
             return;
         }
