@@ -55,11 +55,13 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// A write with a sequence number up to and including this one is treated as a duplicate.
+    /// A write with a sequence number up to and including this one is treated as a duplicate. Two
+    /// things raise the number:
     ///
-    /// The process reports this number as a promise not to send those writes again. The servers
-    /// also raise it when `dropped` grows too long. A much delayed write may then be refused
-    /// although it was never applied, which is safer than applying a write twice.
+    /// - The process reports it, as a promise not to send those writes again.
+    /// - `dropped` grows too long, and its first range is merged into this number. A much delayed
+    ///   write may then be refused although it was never applied, which is safer than applying a
+    ///   write twice.
     answered: u64,
     /// The log position of the last write that this agent process has sent. When the servers track
     /// too many processes, they use it to forget those that have been idle longest.
@@ -102,14 +104,16 @@ impl WriteResults {
     pub fn begin(&mut self, at: LogIndex, origin: &Origin) {
         let Origin {
             process: id,
-            answered,
+            answered: promised,
             ..
         } = *origin;
         let process = self.processes.entry(id).or_default();
         process.last_write = at;
-        process.answered = process.answered.max(answered);
-        process.dropped.retain(|(_, last)| *last > answered);
-        self.remove_through(id, answered);
+        process.answered = process.answered.max(promised);
+        // Free only what the process has promised not to retry. `process.answered` can be higher,
+        // because an overflow of `dropped` raises it without such a promise.
+        process.dropped.retain(|(_, last)| *last > promised);
+        self.remove_through(id, promised);
         if self.processes.len() > PROCESSES_MAX {
             self.forget_idle_processes();
         }

@@ -44,7 +44,8 @@ pub enum LogEvent {
     /// has removed the log files, no batch is accepted until they are put back.
     AppendWaits(Obstacle),
     /// Reports whether disk space is low, which means that there is no room for the file that
-    /// reserves space for an emergency.
+    /// reserves space for an emergency. After the log files were removed, this event also says that
+    /// they are back.
     Space { is_low: bool },
 }
 
@@ -68,9 +69,9 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
-    /// True if the disk was nearly full at the last check, or has refused an append since. On a
-    /// full disk, the log deletes the ballast, a file that reserves emergency space. While this is
-    /// true, an idle writer keeps trying to create that file again.
+    /// True if the log lacked room for its ballast, the file that reserves emergency space, when
+    /// the writer last asked it. An append that is refused for any temporary reason sets this too.
+    /// While it is true, an idle writer keeps trying to create the ballast again.
     is_space_low: bool,
     /// True if the writer has reported that someone deleted or moved the log's files. This keeps
     /// the writer from reporting it again at every check.
@@ -79,9 +80,10 @@ pub struct LogWriter<D: Disk> {
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// An append is normally followed by upkeep: preparing the next log file, and recreating the
-    /// file that reserves emergency disk space. Upkeep is skipped until this time, because it is
-    /// likely to fail on a full disk, and a busy server would repeat it after every append.
+    /// Until this time, an append is not followed by upkeep: preparing the next log file, and
+    /// recreating the file that reserves emergency disk space. Upkeep is likely to fail on a full
+    /// disk, and a busy server would repeat it after every append. `time_out` needs no such pause,
+    /// because `wait_max` already spaces out its calls.
     upkeep_paused_until: Duration,
     /// True if `LogWriter::time_out` has run the upkeep of an idle log since the last job.
     is_idle: bool,

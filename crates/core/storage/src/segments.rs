@@ -117,9 +117,13 @@ impl Segments {
         // same number instead of adding one after it. Crash recovery would take an empty segment
         // for the end of the log.
         let replaces_active = self.active.is_empty();
-        // An empty active segment that is too small is replaced by a larger file with the same
-        // number. The segment that was prepared in advance is unsuitable for that, because it
-        // already has the next number.
+        let number = if replaces_active {
+            self.active.number
+        } else {
+            self.active.number + 1
+        };
+        // The prepared segment already has the next number, so it cannot replace the active one. It
+        // stays prepared in that case, because it still follows the replacement.
         let prepared = if replaces_active {
             None
         } else {
@@ -128,34 +132,30 @@ impl Segments {
         };
         let next = match prepared {
             Some(prepared) => prepared,
-            None => self.create_next(disk, options, needed_bytes, is_space_low)?,
+            None => self.create_numbered(disk, options, number, needed_bytes, is_space_low)?,
         };
         let previous = std::mem::replace(&mut self.active, next);
         if !replaces_active {
             self.older.push_back(previous);
+            // If the prepared segment was too small, the new file has taken its number.
             self.prepared = None;
         }
         Ok(())
     }
 
-    /// Creates a segment of at least `needed_bytes`, for a frame that does not fit into the active
-    /// one.
+    /// Creates the segment `number`, with room for at least `needed_bytes`.
     ///
-    /// The new segment gets the next number, or the same number if it replaces an empty active one.
-    fn create_next(
+    /// On a full disk it tries ever smaller sizes: it halves the size down to `preferred_min`, and
+    /// finally tries exactly `needed_bytes`.
+    fn create_numbered(
         &self,
         disk: &mut dyn Disk,
         options: &WalOptions,
+        number: u64,
         needed_bytes: u64,
         is_space_low: bool,
     ) -> Result<Segment, DiskError> {
-        let number = if self.active.is_empty() {
-            self.active.number
-        } else {
-            self.active.number + 1
-        };
-        // Prefer at least `segment_bytes_first`, so that later frames fit too. If the disk has no
-        // room even for that, the loop below settles for `needed_bytes`.
+        // Prefer at least `segment_bytes_first`, so that later frames fit too.
         let preferred_min = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
             preferred_min
@@ -167,8 +167,6 @@ impl Segments {
             match segment_file::prefill(disk, &segment, TEMPORARY_INLINE) {
                 Ok(()) => break segment,
                 Err(DiskError::Full) if size > needed_bytes => {
-                    // Retry with half the size, but at least `preferred_min`. If even that size has
-                    // failed, try exactly `needed_bytes`.
                     let half = whole_pages(size / 2).max(preferred_min);
                     size = if half < size { half } else { needed_bytes };
                 }

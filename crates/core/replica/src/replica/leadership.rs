@@ -45,8 +45,10 @@ pub(super) struct MemberHealth {
     stable_since: SortedMap<u64, Duration>,
     /// The time at which each member last responded to this leader. Until a member first responds,
     /// this is the time of its last message of any kind. Otherwise a member would look failed right
-    /// after it has joined, or right after an election. The value is `None` if no message has
-    /// arrived at all.
+    /// after it has joined, or right after an election.
+    ///
+    /// A member has no entry until the leader has noted it. An entry of `None` means that no
+    /// message at all has arrived from the member.
     pub answered_at: SortedMap<u64, Option<Duration>>,
     /// When the leader last checked for members that have become unhealthy. That check runs only
     /// once per `HEALTH_EVERY`, so that a single late message rarely makes a member count as
@@ -88,6 +90,11 @@ impl MemberHealth {
 }
 
 /// The progress of a transfer of leadership from this server to another.
+///
+/// An operator can ask for a transfer (`requested`). A leader that is short of disk space also
+/// starts one itself, and holds writes back while it waits for a successor. That wait is called a
+/// takeover (`takeover_term`, `takeover_until`). `term` applies to every transfer, whatever its
+/// cause.
 #[derive(Debug, Default)]
 pub(super) struct Transfer {
     /// An operator's request to hand the leadership to another server, as `(successor,
@@ -99,13 +106,12 @@ pub(super) struct Transfer {
     /// was asked may take over at any time, without waiting for the lease to expire. This server
     /// could then return outdated data, so it does not renew its lease for the rest of that term.
     pub term: u64,
-    /// A leader that is short of disk space queues writes for a limited time, in the hope that
-    /// another server takes over. This is the Raft term in which it last began that wait. It waits
-    /// only once per term, so that writes are not delayed again and again if no server takes over.
+    /// The Raft term in which this leader, short of disk space, last began to wait for another
+    /// server to take over. It waits only once per term, so that writes are not delayed again and
+    /// again if no server takes over.
     pub takeover_term: u64,
-    /// A leader that is short of disk space tries to hand the leadership to another server. Until
-    /// this deadline, it holds writes back instead of failing them. The deadline is set at most
-    /// once per Raft term.
+    /// The deadline of the wait for a successor that began in `takeover_term`. Until then, a leader
+    /// that is short of disk space holds writes back instead of failing them.
     pub takeover_until: Duration,
     /// How long each voter takes to store a log entry. This shows whether another server's disk is
     /// faster than the leader's.

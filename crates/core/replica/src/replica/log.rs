@@ -71,16 +71,18 @@ impl ReplicatedLog {
         let mut entries = entries.into_iter().peekable();
         let mut applied_term = snapshot_term;
         let mut member_changes = Vec::new();
-        let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
+        let mut wall_clock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = replay(&mut store, &entry)?;
-            // Count each replayed entry's changes and bytes, because `compaction` schedules the
-            // next snapshot by how long the log takes to replay.
+            // `compaction` schedules the next snapshot by how long the log takes to replay.
+            // `changed` counts the entry's changes that are slow to replay, and `applied` counts
+            // its bytes.
             let entry_count = 1;
             compaction.changed(entry_count, &events);
-            let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
-            lock_delays.replay_events(entry_age_ms, events);
             compaction.applied(entry.data.len());
+
+            let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
+            wall_clock_delays.replay_events(entry_age_ms, events);
             applied_term = entry.term;
             if entry.kind == KIND_MEMBERS {
                 member_changes.push(entry.data);
@@ -89,12 +91,13 @@ impl ReplicatedLog {
         let unapplied: Vec<LogEntry> = entries.collect();
 
         let view = store.view();
-        if let Some(clock) = &view.system().age_clock {
-            // Prefer the lock delays that the state stores by the cluster's running time. Those
-            // replayed above rely on this machine's wall clock, which could be wrong and end them
-            // early.
-            lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
-        }
+        // Prefer to time the lock delays by the cluster's running time, because this machine's wall
+        // clock could be wrong and end them early. The wall clock is the fallback for a state that
+        // has no clock of the running time, even after the replay.
+        let lock_delays = match &view.system().age_clock {
+            Some(clock) => LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied)),
+            None => wall_clock_delays,
+        };
 
         let mut consensus = Consensus::new(ConsensusStart {
             id: config.id,

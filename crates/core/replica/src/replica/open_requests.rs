@@ -30,7 +30,11 @@ impl OpenRequests {
     /// has applied an entry from the leader's term. A server that is far behind would wait too long
     /// for that entry, so it assumes that the leader is ready after `READY_AFTER`.
     pub fn can_ask_leader(&self, now: Duration, log: &ReplicatedLog) -> bool {
-        log.follows() && (log.applied_own_term() || self.forwarding.leader_age(now) >= READY_AFTER)
+        if !log.follows() {
+            return false;
+        }
+        let has_applied_leaders_term = log.applied_own_term();
+        has_applied_leaders_term || self.forwarding.leader_age(now) >= READY_AFTER
     }
 
     /// Returns a server whose state may be newer than this server's. For a follower that is the
@@ -81,7 +85,10 @@ impl OpenRequests {
                 }
             }
         }
-        let answers = self.forwarding.tick(now, log.consensus.has_slow_disk());
+        // A server normally learns the outcome of a forwarded write by applying its log entry. A
+        // slow disk holds that up, so unanswered requests are then sent to the leader again sooner.
+        let cannot_apply_entries = log.consensus.has_slow_disk();
+        let answers = self.forwarding.tick(now, cannot_apply_entries);
         answer_clients(answers, effects);
     }
 }

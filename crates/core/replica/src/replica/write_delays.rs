@@ -41,11 +41,15 @@ impl WriteDelays {
 }
 
 /// Measures how long one voter takes to store log entries, by timing one entry at a time.
+///
+/// `waited_ticks` counts the running measurement, and moves to `previous_ticks` when the voter has
+/// stored the entry. `longest_ticks` is the recent peak of `waited_ticks`. The reported delay is
+/// the larger of `previous_ticks` and `longest_ticks`.
 #[derive(Debug, Default)]
 struct WriteDelay {
-    /// The leader measures the speed of a voter's disk on one log entry at a time. This is the
-    /// index of that entry. The measurement starts when the entry is in the leader's log, and ends
-    /// when the voter has stored it.
+    /// The index of the log entry that is being timed. If the voter has stored the whole log, this
+    /// is the entry that will be appended next. The timing starts once that entry is in the
+    /// leader's log, so idle time does not count.
     awaited_index: u64,
     /// The number of ticks that the leader has waited so far for this voting server to store the
     /// log entry at `awaited_index`.
@@ -67,19 +71,26 @@ impl WriteDelay {
     /// once per tick. `stored_index` is the last entry that the server has stored, and `last_index`
     /// is the last entry in the leader's log.
     fn tick(&mut self, stored_index: u64, last_index: u64) {
+        self.time_awaited_entry(stored_index, last_index);
+        self.update_longest();
+    }
+
+    /// Counts one tick of waiting for the awaited entry, or completes its measurement.
+    fn time_awaited_entry(&mut self, stored_index: u64, last_index: u64) {
         let is_awaited_stored = stored_index >= self.awaited_index;
         let is_awaited_in_log = self.awaited_index <= last_index;
         if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
-            // The leader compares the speed of the voters' disks by counting the ticks until each
-            // voter has stored a given log entry. This voter has stored that entry, so start the
-            // next measurement with the newest entry in the leader's log. If the voter already has
-            // that one too, use the next entry to be appended.
+            // Time the newest entry in the leader's log next. If the voter already has that one
+            // too, wait for the next entry to be appended.
             self.awaited_index = last_index.max(stored_index + 1);
         } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);
         }
+    }
 
+    /// Makes the running wait the longest one, if it is as long or the old one has expired.
+    fn update_longest(&mut self) {
         self.longest_age_ticks += 1;
         let is_longest_outdated = self.longest_age_ticks > REMEMBERED_TICKS;
         if self.waited_ticks >= self.longest_ticks || is_longest_outdated {

@@ -38,6 +38,11 @@ pub enum LeaderWork {
 }
 
 /// The options that accompany a write's command, from the HTTP handler to the leader.
+///
+/// The client's IP address appears in three places. `client` serves the rate limits of the server
+/// that receives the request. `note` carries the address to the leader, for the change history of
+/// KV keys. For a request without an ACL token, the leader then stores it in the log entry as
+/// `Source::Client`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SentWrite", into = "SentWrite")]
 pub struct Write {
@@ -51,8 +56,7 @@ pub struct Write {
     /// of the caller's token.
     pub caller: Caller,
     /// The client's IP address, used only for rate limiting. This field is left out when the write
-    /// is forwarded to another server. The change history of KV keys also records the client's
-    /// address, but takes it from the field `note`.
+    /// is forwarded to another server.
     pub client: Option<IpAddr>,
     /// The writer's address and reason, to be recorded in the history of the written keys. Servers
     /// that run older versions of Tribune cannot decode a write in which this is set.
@@ -132,6 +136,7 @@ enum SentWrite {
 impl From<Write> for SentWrite {
     fn from(write: Write) -> SentWrite {
         if let Some(note) = write.note {
+            // `write.source` is not sent: the receiver takes a write with a note as `Source::Http`.
             return SentWrite::WithNote(write.caller, note);
         }
         match (write.source, write.caller) {

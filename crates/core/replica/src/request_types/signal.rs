@@ -53,14 +53,11 @@ pub enum Signal {
     Relay(Box<Relay>),
     /// Returns how and when the current leader was elected.
     Election,
-    /// Stores a report from a node that keeps local files in sync with KV keys. The report says
-    /// which version of the keys the node has applied.
-    ///
-    /// If the leader needs another report soon, for example because it could not store this one, it
-    /// replies with `SignalOutcome::NotFound`. Despite its name, that reply is not an error here.
+    /// Stores one node's report of which version of the KV keys it has synced to local files. The
+    /// reply `SignalOutcome::NotFound` asks the node for another report soon.
     Report(Box<NodeReport>),
-    /// Returns one page of the reports in which nodes state which version of the keys under
-    /// `prefix` they have synced. The page starts after the node `after`.
+    /// Reads one page of the reports that `Report` has stored, in which nodes state which version
+    /// of the keys under `prefix` they have synced. The page starts after the node `after`.
     Reports { prefix: Key, after: NodeName },
     /// A node can keep local files or programs up to date with the values of KV keys. This returns
     /// the status reports of the nodes on which such an update has failed.
@@ -68,7 +65,8 @@ pub enum Signal {
     /// Stores the fingerprints of the ACL tokens that the agent of this node uses, so that
     /// restoring a backup can keep the tokens that are still in use.
     ReportTokens(NodeName, Vec<u64>),
-    /// Returns the fingerprints of the ACL tokens that any agent has reported using.
+    /// Reads the fingerprints of the ACL tokens in use, which agents have stored with
+    /// `ReportTokens`.
     Tokens,
     /// Stores the calls that a proxy has received since its last report. The fields are the name of
     /// the proxy's service, and the calls by the name of the calling service.
@@ -80,9 +78,8 @@ pub enum Signal {
     /// again. Each agent's part of the record is up to date again once its `ReportTokens` has
     /// arrived.
     AskForTokens,
-    /// Returns the fingerprints of the ACL tokens that agents have reported using. Also lists the
-    /// agents that have not yet answered the latest request to report their tokens
-    /// (`AskForTokens`).
+    /// Reads the same fingerprints of ACL tokens as `Tokens`, and also lists the agents that have
+    /// not yet answered the latest request to report their tokens (`AskForTokens`).
     TokenReports,
     /// Stores a mesh proxy's call statistics: the numbers of calls, their latencies, and the calls
     /// that failed in the proxy. `ReportTraffic` is an older form of this signal, which carries
@@ -146,14 +143,14 @@ impl Signal {
 pub enum SignalOutcome {
     /// The request has succeeded, and has no data to return.
     Done,
-    /// A reply without data, whose meaning depends on the request:
+    /// The leader has not carried out the request, or wants it repeated. The reason depends on the
+    /// request:
     ///
     /// - `SessionRenew`: the session does not exist, or is about to be destroyed.
     /// - `TransferLeadership`: no server can take over the leadership.
     /// - `Relay::Answer`: the leader no longer holds the request, or the answer is too large.
-    /// - `Report`, in which a node says which version of the KV keys its local files have: the
-    ///   leader wants another report soon, for example because it could not store this one. That is
-    ///   not an error, despite the name of this variant.
+    /// - `Report` of a node's synced KV keys: the leader wants another report soon, for example
+    ///   because it could not store this one. That is not an error.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),

@@ -123,24 +123,7 @@ pub fn explain(
         path: request.path.to_owned(),
         steps: Vec::new(),
     };
-    let server_name = request.is_tls.then(|| host::name(request.host));
-    let connection = Connection {
-        listener: request.listener,
-        server_name,
-        client: request.client,
-    };
-    let https_redirect = table.https_redirect(&request);
-
-    let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
-        (Some(&**entry), walk.through_route(&entry.route))
-    } else if listener.is_tcp {
-        let end = End::without_status(Outcome::NoRoute, "no route matches the connection");
-        (None, end)
-    } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
-        (None, end)
-    } else {
-        walk.through_http_routes(table)
-    };
+    let (entry, end) = walk.through_table(table, listener.is_tcp);
 
     let has_path = entry.is_some_and(|entry| has_one_path(&entry.route));
     let is_tcp_route = entry.is_some_and(|entry| entry.route.transport.is_tcp());
@@ -173,6 +156,8 @@ impl Walk<'_> {
             }
         };
         let entry: &Entry = entry;
+        // A request without TLS cannot present a client certificate, whether the route or the whole
+        // balancer requires one.
         let needs_certificate = table.settings().tls.requires_client_certificate
             || entry.route.tls.needs_client_certificate;
         if needs_certificate && !self.request.is_tls {
@@ -184,7 +169,40 @@ impl Walk<'_> {
         (Some(entry), self.through_route(&entry.route))
     }
 
-    /// Takes the request through the steps of `route`, and then through its action.
+    /// Tries the TCP routes, then the redirect to HTTPS, and then the HTTP routes. Returns the
+    /// entry of the route that matches, if any, and what finally happens to the request.
+    fn through_table<'t>(
+        &mut self,
+        table: &'t Table,
+        is_tcp_listener: bool,
+    ) -> (Option<&'t Entry>, End) {
+        let request = self.request;
+        let server_name = request.is_tls.then(|| host::name(request.host));
+        let connection = Connection {
+            listener: request.listener,
+            server_name,
+            client: request.client,
+        };
+        let https_redirect = table.https_redirect(&request);
+
+        if let Some(entry) = table.lookup_tcp(connection) {
+            return (Some(&**entry), self.through_route(&entry.route));
+        }
+        if is_tcp_listener {
+            let end = End::without_status(Outcome::NoRoute, "no route matches the connection");
+            return (None, end);
+        }
+        if let Some(redirect) = https_redirect {
+            let redirected = self.redirect(&redirect);
+            if let Some(end) = redirected {
+                return (None, end);
+            }
+        }
+        self.through_http_routes(table)
+    }
+
+    /// Takes the request through the steps of `route`, and then through its action. A client
+    /// certificate is listed as a step only if the route itself asks for one.
     fn through_route(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
             self.note(

@@ -57,7 +57,7 @@ pub enum UnsafePath {
 /// # Errors
 /// Fails if an instance could still read a segment of the result as `..`.
 pub fn resolved_path(sent: &str) -> Result<Cow<'_, str>, UnsafePath> {
-    let path = canonical(sent);
+    let path = to_canonical_path(sent);
     if climbs(&path) {
         Err(UnsafePath::Climbs)
     } else {
@@ -72,7 +72,7 @@ impl Rewrite {
     /// Fails if the new path is too long, or an instance could read a segment of it as `..`.
     pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
         let unchecked = self
-            .apply_unchecked(&canonical(sent))
+            .apply_unchecked(&to_canonical_path(sent))
             .map_err(|TooLong| UnsafePath::TooLong)?;
         let Some(Rewritten { path, header }) = unchecked else {
             return Ok(None);
@@ -85,8 +85,8 @@ impl Rewrite {
         }
     }
 
-    /// Rewrites the path `old`, which the caller has already normalized with `canonical`. The
-    /// result is neither percent-encoded nor checked for `..`.
+    /// Rewrites the path `old`, which the caller has already normalized with `to_canonical_path`.
+    /// The result is neither percent-encoded nor checked for `..`.
     fn apply_unchecked(&self, old: &str) -> Result<Option<Rewritten>, TooLong> {
         let without_header = |path| Rewritten { path, header: None };
         let with_old_path_header = |path| Rewritten {
@@ -96,7 +96,7 @@ impl Rewrite {
         Ok(match self {
             Rewrite::StripPrefix(prefixes) => prefixes
                 .iter()
-                .map(|prefix| canonical_prefix(prefix))
+                .map(|prefix| to_canonical_prefix(prefix))
                 .find(|prefix| old.starts_with(&**prefix))
                 .and_then(|prefix| strip_prefix_bytes(old, prefix.len())),
             Rewrite::StripRegex(patterns) => patterns
@@ -144,7 +144,7 @@ impl fmt::Display for Rewrite {
 
 /// Replaces `prefix` at the start of a path. Returns `None` unless it matches whole segments.
 fn replace_prefix(path: &str, prefix: &str, replacement: &str) -> Option<String> {
-    let rest = path.strip_prefix(canonical_prefix(prefix).trim_end_matches('/'))?;
+    let rest = path.strip_prefix(to_canonical_prefix(prefix).trim_end_matches('/'))?;
     if rest.is_empty() {
         Some(replacement.to_owned())
     } else if rest.starts_with('/') {
@@ -172,26 +172,27 @@ fn strip_prefix_bytes(path: &str, prefix_bytes: usize) -> Option<Rewritten> {
 }
 
 /// Returns the canonical form of a path: needless percent-escapes are decoded, `.` and `..` are
-/// resolved, and the remaining escapes are in upper case.
-///
-/// If `path::normalized` returns `Cow::Borrowed`, the path has no escapes and needed no change. It
-/// is then canonical already, and is returned without a copy.
-fn canonical(sent: &str) -> Cow<'_, str> {
+/// resolved, and the remaining escapes are in upper case. A path that is plain, with nothing to
+/// decode or resolve, is returned without a copy.
+fn to_canonical_path(sent: &str) -> Cow<'_, str> {
+    // `path::normalized` borrows only a plain path, which is canonical already.
     match path::normalized(sent) {
         Cow::Borrowed(plain) => plain.into(),
         Cow::Owned(normal) => path::canonical(&normal).into(),
     }
 }
 
-/// Brings a path prefix into the same form that the function `canonical` gives to paths, so that a
-/// prefix and a path can be compared byte by byte.
+/// Brings a path prefix into the canonical form of paths, so that a prefix and a path can be
+/// compared byte by byte.
 ///
 /// Unlike in a path, a `.` or `..` at the very end is kept, because it may be just the start of a
 /// segment. For example, the prefix `/.` has to match the path `/.git`.
-fn canonical_prefix(prefix: &str) -> Cow<'_, str> {
-    match path::normalized(prefix) {
-        Cow::Borrowed(plain) => plain.into(),
-        Cow::Owned(_) => path::canonical_prefix(prefix).into(),
+fn to_canonical_prefix(prefix: &str) -> Cow<'_, str> {
+    let is_plain = matches!(path::normalized(prefix), Cow::Borrowed(_));
+    if is_plain {
+        prefix.into()
+    } else {
+        path::canonical_prefix(prefix).into()
     }
 }
 

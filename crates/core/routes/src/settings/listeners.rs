@@ -10,13 +10,19 @@ use super::block::{Block, Setting, SettingsError};
 use super::certificates::{NEEDS_CERTIFICATE, TlsSettings};
 use crate::model::Transport;
 
+/// An address on which the load balancer accepts connections. Two flags give its kind:
+///
+/// | `is_tcp` | `has_tls` | Serves |
+/// |---|---|---|
+/// | false | false | HTTP |
+/// | false | true | HTTPS, and TCP routes that match the server name in the TLS handshake |
+/// | true | false | TCP, with TLS for the routes that ask for it |
+/// | true | true | TCP, for clients that start with a TLS handshake |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub name: String,
     pub address: SocketAddr,
-    /// True if the listener only forwards raw TCP connections. If false, it serves HTTP. Even then,
-    /// a TLS connection is forwarded as raw TCP if the server name in its handshake matches a TCP
-    /// route.
+    /// True if the listener only forwards raw TCP connections, and serves no HTTP.
     pub is_tcp: bool,
     /// True if every client must start with a TLS handshake. If this is false for a TCP listener,
     /// its routes decide whether TLS is used.
@@ -97,7 +103,7 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         listeners.push(listener);
     }
 
-    if tls.acme.is_some() && !listeners.iter().any(can_decrypt) {
+    if tls.acme.is_some() && !listeners.iter().any(can_terminate_tls) {
         return Err(top.error("acme", "needs listen_https"));
     }
     Ok(listeners)
@@ -162,11 +168,11 @@ fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listene
     }
     // Certificates from ACME do not count. The HTTP-01 challenge arrives without TLS, so enabling
     // ACME must not turn `listen` into a TLS listener.
-    tls.has_files() && !other_listeners.iter().any(can_decrypt)
+    tls.has_files() && !other_listeners.iter().any(can_terminate_tls)
 }
 
 /// True if the listener can terminate TLS. A TCP listener does that for routes that ask for it.
-fn can_decrypt(listener: &Listener) -> bool {
+fn can_terminate_tls(listener: &Listener) -> bool {
     listener.has_tls || listener.is_tcp
 }
 

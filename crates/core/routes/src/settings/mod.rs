@@ -1,9 +1,9 @@
 //! Reads the advanced settings of a `load_balancer` configuration block: routes, extra listeners,
-//! certificates and logs. A load balancer that uses any of them is called a front door.
+//! certificates and logs. In the code, `front_door` is the name for these advanced settings.
 //!
 //! `Settings::split` takes the advanced settings (`KEYS`) out of the block. The remaining, basic
-//! settings go to `LoadBalancer::parse`. The key `routes` can be either: it is advanced if the load
-//! balancer is a front door.
+//! settings go to `LoadBalancer::parse`. The key `routes` stays with the basic settings only if it
+//! is a list of simple routes, and the block has no other advanced setting.
 //!
 //! Invariant: a block without advanced settings reaches the balancer as it was written, except that
 //! their keys are removed if they are present but empty.
@@ -144,13 +144,13 @@ impl Settings {
     /// True if a `load_balancer` configuration block uses any advanced setting, such as
     /// `routes_from_tags` or `acme`. Empty values do not count.
     pub fn is_used_by(block: &Value) -> bool {
-        let has_front_door_routes = match block.get("routes") {
-            Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
+        let has_advanced_routes = match block.get("routes") {
+            Some(Value::Array(routes)) => routes.iter().any(is_advanced_route),
             // `routes` counts as an advanced setting if it is a single object instead of a list,
             // because `LoadBalancer::parse` cannot read that form.
             other => other.is_some_and(Value::is_object),
         };
-        has_front_door_routes
+        has_advanced_routes
             || KEYS
                 .iter()
                 .filter_map(|key| block.get(key))
@@ -173,15 +173,15 @@ impl Settings {
             });
         };
         refuse_typos(members)?;
-        let is_front_door = Settings::is_used_by(block);
+        let has_advanced_settings = Settings::is_used_by(block);
         let mut rest = Map::new();
         for (key, value) in members {
-            let is_front_door_routes = is_front_door && key == "routes";
-            if !KEYS.contains(&key.as_str()) && !is_front_door_routes {
+            let is_advanced_routes_key = has_advanced_settings && key == "routes";
+            if !KEYS.contains(&key.as_str()) && !is_advanced_routes_key {
                 rest.insert(key.clone(), value.clone());
             }
         }
-        if !is_front_door {
+        if !has_advanced_settings {
             return Ok(SplitBlock {
                 front_door: None,
                 rest: rest.into(),
@@ -335,7 +335,7 @@ fn fill_in_required_keys(rest: &mut Map<String, Value>, settings: &Settings) {
 
 /// True if an entry of the setting `routes` has a key other than `host`, `path` and `service`,
 /// which are all that `LoadBalancer::parse` understands.
-fn needs_front_door(route: &Value) -> bool {
+fn is_advanced_route(route: &Value) -> bool {
     let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
     route
         .as_object()

@@ -39,15 +39,16 @@ struct RouteOptions {
     /// True for `proto=tcp` or `proto=tcp+sni`.
     has_tcp_proto: bool,
     backend: BackendKey,
-    /// The route's IP allow and deny lists, and a `Part::Closed` for each invalid option that may
-    /// have been meant to restrict access. They are checked before the authentication in `auth`.
-    /// A `Part::Closed` closes the route wherever it stands, and the first one is reported.
-    access_checks: Vec<Part>,
+    /// The parts that can turn a request away before the authentication in `auth`: the IP allow and
+    /// deny lists, and a `Part::Closed` for each bad option that closes the route. A `Part::Closed`
+    /// takes effect wherever it stands, and the first one is reported.
+    guards: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
     prepend: Option<String>,
     weight_millionths: Option<u32>,
-    /// An invalid redirect is kept as an error, which drops the route when it is built.
+    /// The option `redirect`. An error is kept until the route is built, because its effect depends
+    /// on the protocol: it drops an HTTP route, whereas any redirect closes a TCP route.
     redirect: Option<Result<Redirect, Problem>>,
     /// The names of those options in the tag that only an HTTP route can have.
     http_only: Vec<String>,
@@ -113,13 +114,13 @@ fn read_options(
     if tag.len() > ROUTING_TAG_BYTES_MAX {
         // The options of an overlong tag are not parsed, but one of them might restrict access. So
         // close the route instead of serving it without that restriction.
-        options.access_checks.push(Part::Closed(too_long()));
+        options.guards.push(Part::Closed(too_long()));
         return options;
     }
     for word in words {
         match options.add(word) {
             Ok(()) => {}
-            Err(problem) if may_protect(word) => options.access_checks.push(Part::Closed(problem)),
+            Err(problem) if may_protect(word) => options.guards.push(Part::Closed(problem)),
             Err(problem) => reader.warn(subject, problem, Effect::Served),
         }
     }
@@ -249,10 +250,10 @@ impl RouteOptions {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
             "allow" => self
-                .access_checks
+                .guards
                 .push(Part::Step(Step::Allow(parse_networks(name, value)?))),
             "deny" => self
-                .access_checks
+                .guards
                 .push(Part::Step(Step::Deny(parse_networks(name, value)?))),
             "auth" => self
                 .auth
@@ -264,7 +265,12 @@ impl RouteOptions {
             "pxyproto" => {
                 self.backend.proxy_protocol = parse_flag(name, value)?.then_some(ProxyProtocol::V1)
             }
-            "weight" => self.set_weight(value)?,
+            "weight" => {
+                let weight = parse_weight(value)?;
+                self.weight_millionths = if weight > 0 { Some(weight) } else { None };
+                // The weight is stored first, because a weight above 1 only causes a warning.
+                check_weight_is_share(weight)?;
+            }
             "host" if value == "dst" => self.backend.host = HostHeader::Instance,
             "host" if value.splitn(2, ':').all(is_host_name) => {
                 self.backend.host = HostHeader::Fixed(value.to_owned());
@@ -286,21 +292,6 @@ impl RouteOptions {
         Ok(())
     }
 
-    /// Records the option `weight`. A weight above 1 is probably a mistake, so it returns an error
-    /// for the caller to warn about, but it still takes effect.
-    fn set_weight(&mut self, value: &str) -> Result<(), Problem> {
-        let weight =
-            millionths(value).ok_or_else(|| expected("weight", "a share, such as 0.05"))?;
-        self.weight_millionths = if weight > 0 { Some(weight) } else { None };
-        if weight > Share::WHOLE {
-            return Err(invalid(
-                "weight",
-                "1 is all requests, so write 0.1 for a tenth",
-            ));
-        }
-        Ok(())
-    }
-
     /// Warns about options that do not suit the route's protocol, such as `strip` on a TCP route.
     /// Ignoring `auth` or `redirect` on a TCP route would be unsafe, so these make the route refuse
     /// all traffic instead.
@@ -312,7 +303,7 @@ impl RouteOptions {
                     "a TCP route cannot have it, so remove it or proto=tcp",
                 );
                 match name.as_str() {
-                    "auth" | "redirect" => self.access_checks.insert(0, Part::Closed(problem)),
+                    "auth" | "redirect" => self.guards.insert(0, Part::Closed(problem)),
                     _ => reader.warn(subject, problem, Effect::Served),
                 }
             }
@@ -334,7 +325,7 @@ impl RouteOptions {
         is_tcp: bool,
     ) -> Result<(Vec<Part>, Action), Problem> {
         let RouteOptions {
-            access_checks: mut parts,
+            guards: mut parts,
             mut backend,
             weight_millionths,
             ..
@@ -401,6 +392,22 @@ fn parse_path(option: &str, value: &str) -> Result<String, Problem> {
         return Err(expected(option, "a path that starts with a slash"));
     }
     Ok(value.to_owned())
+}
+
+/// Parses the value of the option `weight` into millionths of all requests.
+fn parse_weight(value: &str) -> Result<u32, Problem> {
+    millionths(value).ok_or_else(|| expected("weight", "a share, such as 0.05"))
+}
+
+/// Fails for a weight above 1, which is probably a mistake.
+fn check_weight_is_share(weight_millionths: u32) -> Result<(), Problem> {
+    if weight_millionths > Share::WHOLE {
+        return Err(invalid(
+            "weight",
+            "1 is all requests, so write 0.1 for a tenth",
+        ));
+    }
+    Ok(())
 }
 
 fn parse_networks(option: &str, value: &str) -> Result<Vec<IpNet>, Problem> {

@@ -32,6 +32,12 @@ use crate::session::SessionCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
 use crate::{Command, Outcome, Refusal, View, prepared_query, replication};
 
+/// The result of admitting a write. It is one of three things: a `Denial`, `PROPOSE`, or an outcome
+/// with which to answer at once.
+type Admission = Result<Option<Outcome>, Denial>;
+/// The result of checking a catalog write: a `Denial`, `NOT_REFUSED`, or a `Refusal`.
+type CatalogVerdict = Result<Option<Refusal>, Denial>;
+
 /// The write has no immediate outcome, and should be proposed to Raft.
 const PROPOSE: Option<Outcome> = None;
 /// The catalog write may go ahead.
@@ -118,21 +124,14 @@ pub fn admit(
 }
 
 /// Admits a write for which the single permission `need` is enough.
-fn propose_if_allowed(
-    permissions: &Permissions,
-    need: Need<'_>,
-) -> Result<Option<Outcome>, Denial> {
+fn propose_if_allowed(permissions: &Permissions, need: Need<'_>) -> Admission {
     permissions.require(need)?;
     Ok(PROPOSE)
 }
 
 /// Decides whether the token `id` may delete itself. It may only if an auth method created it,
 /// because the deletion is then a logout.
-fn admit_self_deletion(
-    view: &View,
-    permissions: &Permissions,
-    id: &str,
-) -> Result<Option<Outcome>, Denial> {
+fn admit_self_deletion(view: &View, permissions: &Permissions, id: &str) -> Admission {
     let is_logout = view
         .acl()
         .get(AclKind::Token, id)
@@ -238,7 +237,7 @@ struct CatalogWrite<'a> {
 impl CatalogWrite<'_> {
     /// Checks the permissions for a catalog command. Returns a refusal if the command refers to a
     /// row that does not exist, because the permission needed for such a row is unknown.
-    fn authorize_command(&self, command: &CatalogCommand) -> Result<Option<Refusal>, Denial> {
+    fn authorize_command(&self, command: &CatalogCommand) -> CatalogVerdict {
         match command {
             CatalogCommand::Register(register) => self.authorize_register(register),
             CatalogCommand::Deregister(deregister) => self.authorize_deregister(deregister),
@@ -257,7 +256,7 @@ impl CatalogWrite<'_> {
         }
     }
 
-    fn authorize_register(&self, register: &Register) -> Result<Option<Refusal>, Denial> {
+    fn authorize_register(&self, register: &Register) -> CatalogVerdict {
         let node = &register.node.node;
         if let Some(service) = &register.service {
             self.authorize_service(node, service)?;
@@ -301,7 +300,7 @@ impl CatalogWrite<'_> {
 
     /// Checks the permissions for a deregistration. Write permission for a node is enough to
     /// remove any service or check on it.
-    fn authorize_deregister(&self, deregister: &Deregister) -> Result<Option<Refusal>, Denial> {
+    fn authorize_deregister(&self, deregister: &Deregister) -> CatalogVerdict {
         let node = self.registered_name(&deregister.node);
         let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
         let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
@@ -368,7 +367,9 @@ impl CatalogWrite<'_> {
         Ok(())
     }
 
-    /// Checks the permissions for writing a health check.
+    /// Checks the permissions for writing a health check. The write can affect three owners, each a
+    /// node or a service instance: the check's own, the one that a special check id refers to, and
+    /// that of the check which it replaces.
     ///
     /// `is_service_authorized` is true if the same request also writes the check's service, so that
     /// `authorize_service` has already asked for permission on that service.
@@ -385,24 +386,34 @@ impl CatalogWrite<'_> {
             self.authorize_owner(node, &row.service_id)?;
         }
 
-        // The ids of the `serfHealth` and maintenance checks have a special meaning for a node or a
-        // service instance. Writing a check with such an id needs permission for that node or
-        // instance, whatever the check's own `service_id` says.
         let check_id = check_id_of(row);
-        if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id.as_str()) {
-            let no_service = ServiceId::default();
-            self.authorize_owner(node, &no_service)?;
-        }
-        if let Some(service_id) = check_id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK)
-            && service_id != row.service_id.as_str()
-        {
-            self.authorize_owner(node, &service_id.into())?;
-        }
+        self.authorize_special_id(node, check_id.as_str(), &row.service_id)?;
 
         if let Some(old) = self.tables.check(node, &check_id)
             && old.service_id != row.service_id
         {
             self.authorize_owner(node, &old.service_id)?;
+        }
+        Ok(())
+    }
+
+    /// The ids of the `serfHealth` and maintenance checks have a special meaning for a node or a
+    /// service instance. Writing a check with such an id needs permission for that node or
+    /// instance, even if the check says that it belongs to another instance, `stated_owner`.
+    fn authorize_special_id(
+        &self,
+        node: &NodeName,
+        check_id: &str,
+        stated_owner: &ServiceId,
+    ) -> Result<(), Denial> {
+        if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id) {
+            let no_service = ServiceId::default();
+            self.authorize_owner(node, &no_service)?;
+        }
+        if let Some(service_id) = check_id.strip_prefix(SERVICE_MAINTENANCE_CHECK)
+            && service_id != stated_owner.as_str()
+        {
+            self.authorize_owner(node, &service_id.into())?;
         }
         Ok(())
     }

@@ -12,6 +12,12 @@ use crate::history::KeyOrPrefix;
 use crate::txn::{TxnOutcome, TxnResult};
 
 /// Decides which rows of one answer the caller may see, and remembers whether any were hidden.
+///
+/// The methods differ in their side effects:
+///
+/// - `shows_all` and `shows_whole_catalog` have none.
+/// - `allows` and the other `shows` methods mark the answer as filtered when they return false.
+/// - The `uses` methods do that too, and record an allowed read as a use of the token's permission.
 #[derive(Debug)]
 pub struct RowFilter<'a> {
     permissions: &'a Permissions,
@@ -78,6 +84,8 @@ impl<'a> RowFilter<'a> {
         self.shows(Node, &row.node) && self.shows(Service, &row.service)
     }
 
+    /// True if the caller may read a check's node and, for a service's check, also the service.
+    /// Transactions and an agent's own list of checks follow the laxer rule of `uses_check`.
     pub fn shows_check(&self, row: &CheckRow) -> bool {
         if !self.shows(Node, &row.node) {
             return false;

@@ -30,11 +30,12 @@ pub struct Template {
     pub description: &'static str,
     /// Generates the template's rules for the given service or node name.
     ///
-    /// The name in each rule must either be a constant, or start with the given name, as
-    /// `web-sidecar-proxy` starts with `web`. The `who-can` command, which lists the tokens that
-    /// have a permission, relies on this. To find out who may write the service `db`, it evaluates
-    /// the template only once for all unrelated names such as `web` and `api`, because only their
-    /// constant rules can match `db`.
+    /// Each rule must be about a fixed name, or about a name that starts with the given one, as
+    /// `web-sidecar-proxy` starts with `web`.
+    ///
+    /// The `who-can` command, which lists the tokens that have a permission, relies on this. When
+    /// it asks about `db`, the rules for `web` and for `api` can match only through their fixed
+    /// names. So it evaluates the template only once for all such unrelated names.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 

@@ -46,6 +46,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     let index = writer.index;
     // Record the index of this restore. No query is answered with a lower index from now on.
     writer.tables.backup.history.restored = index;
+    // This compares the current sessions with the backup's, so it must precede their replacement.
     report_session_changes(writer, &staged.sessions, &staged.kv);
 
     let tables = &mut *writer.tables;
@@ -67,6 +68,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         tables.settings.feature_gates = staged.settings.feature_gates;
     }
 
+    // These last steps change the restored tables, so they must follow all replacements.
     mark_changed(tables, index);
     keep_running_agents(writer, &previous_catalog);
     writer.events.extend([Event::Restored, Event::Reset]);
@@ -169,6 +171,9 @@ fn mark_changed(tables: &mut Tables, index: Index) {
 
 /// Completes a restore of only the ACL data, such as tokens and policies. `staged` holds the ACL
 /// tables that were loaded from the backup, and `highest` is the highest index in the backup.
+///
+/// Unlike a full restore, this does not mark the ACL data as replicated from a primary datacenter.
+/// A full restore tells that from the backup's CA tables, which are not restored here.
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);

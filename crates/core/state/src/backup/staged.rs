@@ -101,9 +101,10 @@ impl StagedRestore {
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let decoded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
-        // `decoded` is a nested `Result`. The outer one fails if the bytes cannot be decoded, and
-        // `?` handles it. The inner one fails if a row cannot be loaded, and is returned.
-        decoded?
+        // Bytes that cannot be decoded fail first, and then rows that cannot be loaded.
+        let loaded_rows = decoded?;
+        loaded_rows?;
+        Ok(())
     }
 
     /// Returns the loaded tables and the highest index in them, if exactly `bytes` have arrived.
@@ -223,9 +224,9 @@ impl StagedRestore {
             row = Arc::new(row.without_session());
         }
         if let Some(replaced) = self.tables.kv.put(row) {
-            // A malformed backup has this key twice. For a key that was written only once, the KV
-            // history stores the time and author of that write in the key's row. Copy them out of
-            // the replaced row, as any other overwrite does.
+            // The backup is malformed, and has this key twice. Treat that like any other overwrite.
+            // The replaced row may hold the time and author of the key's first write, so move them
+            // to the key's list of changes in the KV history.
             self.tables.history.convert_to_list(&replaced);
         }
     }

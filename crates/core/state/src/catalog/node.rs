@@ -31,22 +31,20 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
 
     let catalog = &mut writer.tables.catalog;
     let mut row = desired.clone();
-    row.create_index = writer.index;
-    row.modify_index = writer.index;
-    if let Some(same_name) = catalog.node(&desired.node).cloned() {
+    let same_name = catalog.node(&desired.node).cloned();
+    if let Some(stored) = &same_name {
         // Copy the stored indexes for now, so that `==` compares only the node's data.
-        row.create_index = same_name.create_index;
-        row.modify_index = same_name.modify_index;
-        if row == *same_name {
+        row.create_index = stored.create_index;
+        row.modify_index = stored.modify_index;
+        if row == **stored {
             return Ok(());
         }
-        row.modify_index = writer.index;
-        catalog.unload_node(&same_name.node);
+        catalog.unload_node(&stored.node);
     }
     // The id identifies the node, so a renamed node keeps its creation index.
-    if let Some(renamed) = renamed_from {
-        row.create_index = renamed.create_index;
-    }
+    let predecessor = renamed_from.or(same_name);
+    row.create_index = predecessor.map_or(writer.index, |old| old.create_index);
+    row.modify_index = writer.index;
 
     catalog.load_node(Arc::new(row));
     catalog.indexes.all.nodes = writer.index;
@@ -100,12 +98,11 @@ fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<No
     };
 
     let is_same_node = name_holder.id.eq_ignore_ascii_case(&desired.id);
-    // `name_holder` is the stored node that has the name being registered. If it has no id yet,
-    // this registration is not a conflict: it just gives the node its first id. That does not apply
-    // if the id belongs to another stored node (`renamed_from`), which would then be taking over
-    // the name.
+    // A stored node without an id may receive its first id. But if another stored node has that id,
+    // the registration renames that other node, and competes for the name.
     let is_first_id = name_holder.id.is_empty() && renamed_from.is_none();
-    if !is_same_node && !is_first_id && is_alive(tables, name_holder) {
+    let takes_name_of_other_node = !is_same_node && !is_first_id;
+    if takes_name_of_other_node && is_alive(tables, name_holder) {
         let id = match renamed_from {
             Some(_) => format!("{:?} ({})", desired.id, desired.address),
             None => format!("{:?}", desired.id),

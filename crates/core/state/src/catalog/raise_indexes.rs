@@ -4,6 +4,9 @@
 //! The catalog keeps an index for each service (`by_service`), for the mesh endpoints of each
 //! service (`by_connect`), for each node, and for whole tables (`all`). When a service loses its
 //! last instance or endpoint, its index is removed, and the shared index `extinct` rises instead.
+//!
+//! The functions here wake the queries for mesh endpoints. The event for the changed row itself,
+//! such as `Event::Service`, `Event::Check` or `Event::Node`, is left to the caller.
 
 use tribune_ordering::CollectOrdered;
 
@@ -51,6 +54,8 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 
     catalog.indexes.all.services = index;
+    // An instance counts as part of its node, so its change also raises the index of the node
+    // table, and that of the node itself.
     catalog.indexes.all.nodes = index;
     if catalog.node(&row.node).is_some() {
         catalog.indexes.set_node(&row.node, index);

@@ -125,6 +125,7 @@ impl CatalogTables {
             self.by_connect.insert((destination, key));
         }
         self.backup_bytes.add(&row);
+        // If the caller has not unloaded an old row, at least keep the size of a backup correct.
         let replaced = self.services.insert(&row);
         self.backup_bytes.remove(replaced.as_ref());
         row
@@ -169,6 +170,7 @@ impl CatalogTables {
         if let Some(node) = self.node(&row.node) {
             row.node.share(&node.node);
         }
+        // An empty `Arc<str>` can still own an allocation. Swap it for the shared default.
         if row.other.0.is_empty() {
             row.other = OtherFields::default();
         }
@@ -237,7 +239,9 @@ impl CatalogTables {
         seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
     }
 
-    /// Every instance, sorted by node and id. `all_instances` has the same rows in another order.
+    /// Every service instance, sorted by node and id. Like the other methods that take or return a
+    /// `ServiceRow`, this says "service" for one instance. `all_instances` has the same rows,
+    /// sorted by service name.
     pub fn all_services(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.services.iter()
     }

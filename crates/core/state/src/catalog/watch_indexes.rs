@@ -48,7 +48,13 @@ pub(crate) struct WatchIndexes {
 
 /// These methods return the indexes that blocking catalog queries report. A service without
 /// instances has no index of its own, so each method falls back to a catalog-wide index. The
-/// fallback differs between kinds of query, to match Consul.
+/// fallback differs between kinds of query, to match Consul:
+///
+/// | Method | Before any service was removed | Afterwards |
+/// |---|---|---|
+/// | `of_service` | last change to a node or service | `extinct` |
+/// | `of_connect` | same as `of_service` | `extinct` |
+/// | `of_service_checks` | last change to the catalog | last change to the catalog |
 impl WatchIndexes {
     /// Returns the index that a blocking query for a service reports.
     ///
@@ -114,9 +120,9 @@ impl WatchIndexes {
     /// A blocking query for such a service must wait on this topic too, because it has to return
     /// when its index rises, even if its result is still empty.
     ///
-    /// That index is normally the one at which any service was last removed, so the topic is
-    /// `Topic::ServiceRemoved`. If no service has ever been removed, the index rises with every
-    /// change to a service, and the topic is `Topic::Services`.
+    /// The topic is normally `Topic::ServiceRemoved`. If no service has ever been removed, it is
+    /// `Topic::Services`. A change to a node alone then raises the index as well, but does not wake
+    /// that topic.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

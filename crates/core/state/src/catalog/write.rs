@@ -107,8 +107,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
 
 /// Applies a registration so that it changes no row if it is refused.
 fn register_atomically(writer: &mut Writer<'_>, register: &Register) -> Result<(), Refusal> {
-    // A check without an id is the one fault that is noticed only after other rows have been
-    // written, so only such a registration needs a rollback.
+    // Only a check without an id is refused after other rows have been written, and so needs a
+    // rollback. A check for an unknown instance and a conflict of node names are refused before the
+    // first write. The node cannot be missing, because it is written before its instance and
+    // checks.
     let lacks_check_id = register
         .checks
         .iter()
@@ -200,20 +202,18 @@ pub(crate) fn put_service(
     row.node = node.clone();
     virtual_address::put_on(catalog, &mut row);
     row.create_index = writer.index;
-    row.modify_index = writer.index;
     let old = catalog.service(node, &row.id).cloned();
     if let Some(old) = &old {
         // Copy the fields that clients do not set, so that the comparison ignores them.
-        // `modify_index` is raised again if the rows differ.
         row.uuid = old.uuid;
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;
         if row == **old {
             return Ok(());
         }
-        row.modify_index = writer.index;
         catalog.unload_service(node, &row.id);
     }
+    row.modify_index = writer.index;
 
     let row = catalog.load_service(row);
     touch_instance(writer, &row);

@@ -135,22 +135,28 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::Mode(wanted) => set_mode(writer, *wanted),
         SystemCommand::FeatureGates(set) => {
-            match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
-                // At least one feature gate has changed. The code after the `match` wakes the
-                // blocking queries and reports success.
-                Some(true) => true,
-                // The feature gates already have the requested values, which counts as success.
-                Some(false) => return Outcome::Flag(true),
+            let gates = &mut writer.tables.settings.feature_gates;
+            let Some(has_changed_gates) = feature_gates::set(gates, set, writer.index) else {
                 // The check-and-set condition does not hold.
-                None => return Outcome::Flag(false),
+                return Outcome::Flag(false);
+            };
+            if has_changed_gates {
+                announce_change(writer);
             }
+            // Gates that already had the requested values count as success too.
+            return Outcome::Flag(true);
         }
     };
     if is_changed {
-        writer.tables.system.index = writer.index;
-        writer.events.push(Event::System);
+        announce_change(writer);
     }
     Outcome::Flag(is_changed)
+}
+
+/// Raises the index of the cluster's servers and settings, and wakes their blocking queries.
+fn announce_change(writer: &mut Writer<'_>) {
+    writer.tables.system.index = writer.index;
+    writer.events.push(Event::System);
 }
 
 /// Switches the cluster between serving and standby. Returns true if the mode has changed.

@@ -1,5 +1,5 @@
 //! The encoding of log entries, of snapshot records, and of queries and answers between servers.
-//! Each encoded value starts with a byte that marks its format. A snapshot is a sequence of
+//! Each encoded value starts with the same byte, `MARK`. A snapshot is a sequence of
 //! `Record`s: `records` produces them from the tables, and `load` puts each one back.
 //!
 //! Enum variants are numbered by position: they are appended, never reordered, and a released
@@ -56,7 +56,7 @@ pub enum DataFormat {
 /// encoding will use a different mark, so that this version of Tribune rejects data that it cannot
 /// read.
 ///
-/// The mark is not the number of the `DataFormat`: it is 1 for both formats.
+/// The mark is 1 in both versions of `DataFormat`, whose number a snapshot stores in its metadata.
 const MARK: u8 = 1;
 
 /// The byte that follows an encoded answer if ACLs have filtered it.
@@ -272,7 +272,13 @@ pub(crate) fn take_record(bytes: &mut &[u8]) -> Result<Record, CodecError> {
     Ok(record)
 }
 
+/// The number of snapshot records before the KV rows: `Record::System` and `Record::Indexes`.
+const RECORDS_BEFORE_KEYS: usize = 2;
+
 /// Returns every row of the tables as a snapshot record. The settings and indexes come first.
+///
+/// A new kind of record needs a section in `records_after_keys` and an arm in `load`.
+/// `record_count` then counts it without any change.
 pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables {
         kv,
@@ -291,7 +297,8 @@ pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
         connect: connect.index,
         coordinates: coordinates.index,
     };
-    let system_and_indexes = [Record::System(system.clone()), Record::Indexes(indexes)];
+    let system_and_indexes: [Record; RECORDS_BEFORE_KEYS] =
+        [Record::System(system.clone()), Record::Indexes(indexes)];
     let keys = kv.rows.iter().map(|item| Record::Kv(item.0.clone()));
     system_and_indexes
         .into_iter()
@@ -307,8 +314,7 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
         ..tables.clone()
     };
     let other_records = records_after_keys(&without_history).count();
-    // The first two records are `Record::System` and `Record::Indexes`.
-    2 + tables.kv.len() + tables.history.row_count() + other_records
+    RECORDS_BEFORE_KEYS + tables.kv.len() + tables.history.row_count() + other_records
 }
 
 /// Returns the records of a snapshot that come after the KV rows. The helper `section` gives the

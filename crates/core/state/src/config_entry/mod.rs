@@ -102,12 +102,9 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // This runs once, when the cluster upgrades its log format to `LEVEL_ADDRESSES`. Before
-        // that upgrade, a bug with non-ASCII names could free a virtual IP address that a
-        // configuration entry still needed, on some servers but not on others. The `insert` above
-        // has reserved the entry's addresses anew, which may have changed them. All servers must
-        // report the same changes to their clients, so report every entry with a non-ASCII name as
-        // changed.
+        // `insert` may have given the entry new addresses on some servers only, because an older
+        // bug freed the addresses of non-ASCII names on some servers but not on others. All servers
+        // must report the same changes, so each reports every entry with such a name as changed.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -141,12 +138,13 @@ fn remove(tables: &mut Tables, key: &EntryKey) -> Vec<ServiceName> {
 fn release_unused(tables: &mut Tables, service: &ServiceName) {
     let entries = &tables.connect.mesh.entries;
     let catalog = &mut tables.catalog;
-    if tables.system.level >= LEVEL_ADDRESSES {
+    let are_pin_counts_accurate = tables.system.level >= LEVEL_ADDRESSES;
+    if are_pin_counts_accurate {
         catalog.virtuals.unpin(service);
     } else {
-        // The service must keep its virtual IP address if another configuration entry still refers
-        // to the service. In log formats older than `LEVEL_ADDRESSES`, the count of such entries is
-        // not accurate, so search the entries themselves.
+        // In older log formats, the count of reservations cannot tell whether another configuration
+        // entry still needs the address. So search the entries themselves, and drop the whole count
+        // if none does.
         if is_address_reserved(entries, service) {
             return;
         }

@@ -274,9 +274,14 @@ impl FeedJournal {
         if must_clear {
             self.clear(index);
         }
+        self.turn_if_due(index, entry_bytes, must_clear)
+    }
 
+    /// Counts the bytes of the log entry at `index`, and turns the journal if it was cleared or
+    /// half of it is new. Returns true if it has turned, so that all subscribers must be woken.
+    fn turn_if_due(&mut self, index: Index, entry_bytes: usize, was_cleared: bool) -> bool {
         self.bytes_since_turn += entry_bytes;
-        let must_turn = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
+        let must_turn = was_cleared || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
         if must_turn {
             self.turned = index;
             self.bytes_since_turn = 0;
@@ -343,9 +348,8 @@ impl FeedJournal {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
-        // The subscriber may have received only some changes of one write. `is_new` then accepts
-        // the whole write, and the last filter below removes the changes that were already
-        // received.
+        // `whole_index` is the last write whose changes the subscriber has all received. It may
+        // also have some changes of the next write, which the last filter below removes.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
         // Skip whole pages that are too old or irrelevant, then apply the same tests to each
@@ -354,10 +358,11 @@ impl FeedJournal {
             .chain(self.full_pages.newest_first())
             .take_while(move |page| page.newest_first().next().is_none_or(is_new))
             .filter(move |page| page_classes.iter().any(|class| page.may_have(*class)));
-        pages
+        let slots = pages
             .flat_map(Page::newest_first)
             .take_while(move |slot| is_new(slot))
-            .filter(move |slot| slot_classes.iter().any(|class| class.overlaps(slot.class)))
+            .filter(move |slot| slot_classes.iter().any(|class| class.overlaps(slot.class)));
+        slots
             .map(|slot| &slot.change)
             .filter(move |change| !position.includes(change))
     }

@@ -111,16 +111,16 @@ impl Filter {
         self.matches_by_depth(|_depth| row, budget)
     }
 
-    /// Works like `matches`, but gets the row from the callback `row` before each comparison in the
-    /// filter. The callback receives the depth of the compared field: 1 for `value`, and 2 for
-    /// `value.name`.
+    /// Works like `matches`, but each comparison in the filter can read a different row. The
+    /// callback `row` chooses it by the number of parts in the compared field's path: 1 for
+    /// `value`, and 2 for `value.name`.
     ///
-    /// ACL binding rules need this when a login lacks a claim. If the claim `name` is missing, two
-    /// things must hold:
+    /// ACL binding rules use two rows for a login that lacks a claim, such as `name`:
     ///
-    /// - `"name" in value` is false. So at depth 1, the callback returns the real claims.
-    /// - `value.name` reads as an empty string. So at greater depths, the callback returns a copy
-    ///   with empty strings for the missing claims.
+    /// | Comparison | Depth | Row | Result |
+    /// |---|---|---|---|
+    /// | `"name" in value` | 1 | the real claims | false |
+    /// | `value.name == ""` | 2 | a copy with empty strings for missing claims | true |
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,

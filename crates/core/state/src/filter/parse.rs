@@ -2,8 +2,9 @@
 //! rules call each other in the order `or`, `and`, `operand` and `test`, which is one comparison.
 //!
 //! The parser tries the same alternatives in the same order as Consul, so that its errors report
-//! the same positions and expected tokens. Where the public grammar would read a part twice, this
-//! parser reuses the first result, so nested parentheses take linear time.
+//! the same positions and expected tokens. Where the public grammar would read an operand again
+//! because no `and` or `or` follows it, `Parser::list` keeps the operand that it has read. So
+//! nested parentheses take linear time.
 
 use super::scan::{Class, Scanner};
 use super::{FILTER_BYTES_MAX, FILTER_DEPTH_MAX, FILTER_TESTS_MAX, FilterError};
@@ -89,9 +90,12 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
     parser.scanner.eat_whitespace();
     let is_complete = found.is_some() && parser.scanner.expect_end();
 
+    // An exceeded limit stops the parser midway, so it takes precedence over syntax errors.
     if let Some(limit) = parser.limit_error {
         return Err(limit);
     }
+    // The scanner describes both kinds of syntax error: text that no rule has matched, and a
+    // definite mistake that a rule has recorded.
     match found {
         Some(expression) if is_complete && !parser.scanner.has_errors() => Ok(expression),
         _ => Err(parser.scanner.error()),

@@ -40,7 +40,8 @@ pub(super) struct KeyHistory<'a> {
     pub changes: Cow<'a, [Change]>,
 }
 
-/// An owned [`KeyHistory`].
+/// The stored form of a key's history: the key together with its `Changes`. A [`KeyHistory`] is the
+/// form for reading, which can borrow both.
 #[derive(Clone, Debug)]
 pub(super) struct ChangeList {
     pub key: Box<[u8]>,
@@ -107,8 +108,10 @@ impl Group {
     }
 
     /// Returns the time, the index and the key of the oldest change in this `Group`. That change is
-    /// dropped first when the history exceeds its limits. After `order_by_index`, the time is 0, so
-    /// that a wrong clock cannot affect which change is the oldest.
+    /// dropped first when the history exceeds its limits.
+    ///
+    /// After `order_by_index`, the sorted sets report a time of 0 here, so that a wrong clock
+    /// cannot affect which change is the oldest. `HasAge::age` still returns the wall-clock time.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);

@@ -156,14 +156,17 @@ fn changed_after<'a>(
         || kv
             .get(&target.key)
             .is_some_and(|row| row.modify_index <= index);
-    // A key that was deleted before `floor` may have left no trace, so the result for an older
-    // index could lack keys.
-    let may_miss_keys = target.is_prefix || !is_single_key_known;
-    if index < floor && may_miss_keys {
+    // A key that was deleted before `floor` may have left no trace. So for an older index, the only
+    // safe answer is one about a single key whose value is certain.
+    let is_certain_below_floor = !target.is_prefix && is_single_key_known;
+    if index < floor && !is_certain_below_floor {
         return Err(too_old(target, floor));
     }
     Ok(changed)
 }
+
+/// The value of `Change::previous` if the index of the key's previous change is unknown.
+const UNKNOWN_INDEX: Index = Index(0);
 
 /// Returns the row that `key` had at `index`, given `next`, its first recorded change after that
 /// index. Fails if the row was purged, or if a change in between may have been dropped.
@@ -174,6 +177,7 @@ fn row_before(
     floor: Index,
     target: &KeyOrPrefix,
 ) -> Result<Option<Arc<KvRow>>, HistoryError> {
+    // The replaced row was already there at `index`, so no change in between can be missing.
     if let PreviousState::Row(row) = &next.before
         && row.modify_index <= index
     {
@@ -187,7 +191,8 @@ fn row_before(
             index,
         });
     }
-    let is_previous_unknown = next.previous == Index(0);
+    // Without a known previous change, only the floor proves that none is missing after `index`.
+    let is_previous_unknown = next.previous == UNKNOWN_INDEX;
     if is_previous_unknown && index < floor {
         return Err(too_old(target, floor));
     }

@@ -27,8 +27,8 @@ pub enum HistoryCommand {
     },
     /// Forgets the old values of keys, but keeps the times and authors of their changes.
     Purge(KeyOrPrefix),
-    /// Sets the limits on how many old values are kept for the keys under a prefix. `None` removes
-    /// the prefix's limits.
+    /// Sets the limits on how many old values are kept for the keys under a prefix. The history
+    /// stores a prefix with its limits as a *rule*. `None` removes the prefix's rule.
     Limit(Key, Option<Limits>),
     /// Forgets the old values of the keys that were deleted after the index `after`.
     ///
@@ -87,25 +87,25 @@ fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize,
                 )));
             }
             history.set_rule(writer.index, prefix, *limits);
-            // The operator may have just turned off the history for `prefix`, so that no old values
-            // of its keys are kept. Old values can also hide in error messages: when a node fails
-            // to load new KV values, its message is stored, and may quote them. So erase each
-            // stored message that might quote a key whose history is off.
-            let further_keys = None;
-            errors::purge(writer.tables, further_keys);
+            // The operator may have just turned off the history for `prefix`. The stored error
+            // messages of rollouts may quote old values too, so erase those about keys whose
+            // history is off.
+            let only_keys_without_history = None;
+            errors::purge(writer.tables, only_keys_without_history);
             Ok(0)
         }
     }
 }
 
-/// Resets the keys that match `target` to the values that they had at `index`. If `index` is
-/// `None`, it undoes the newest change among them. Returns the number of keys written.
+/// Resets the keys that match `target` to the values that they had at `requested_index`. Without an
+/// index, it undoes the newest change among them. Returns the number of keys written.
 ///
+/// A key that a session holds as a lock is skipped under a prefix, and refused as a single target.
 /// If `cas` is given, this fails if a key has changed after the index in `cas`.
 pub(super) fn undo(
     writer: &mut Writer<'_>,
     target: &KeyOrPrefix,
-    index: Option<Index>,
+    requested_index: Option<Index>,
     cas: Option<Index>,
 ) -> Result<usize, Refusal> {
     let tables = &*writer.tables;
@@ -120,22 +120,22 @@ pub(super) fn undo(
     // Choose the index whose values the keys are reset to. If the caller gave none, use the index
     // just before the newest change to the keys. Keep that change in `last`, because
     // `allow_undo_of_last` must later check that undoing it is safe.
-    let (index, last) = match index {
-        Some(index) => (index, None),
+    let (reset_to, last) = match requested_index {
+        Some(requested) => (requested, None),
         None => {
             let last = point_in_time::last_change(tables, target, &every_key)?;
             (last.index_before(), Some(last))
         }
     };
-    if index >= writer.index {
+    if reset_to >= writer.index {
         return Err(Refusal::Invalid(format!(
             "index {} is in the future",
-            index.0
+            reset_to.0
         )));
     }
 
     let up_to_now = None;
-    let mut differences = point_in_time::diff(tables, target, index, up_to_now, &every_key)?;
+    let mut differences = point_in_time::diff(tables, target, reset_to, up_to_now, &every_key)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
         // When resetting a prefix to an earlier state, skip the keys that are locked now or were

@@ -41,10 +41,9 @@ pub enum KvBody {
 impl KvQuery {
     /// Returns the key or prefix whose changes wake this query when it blocks.
     ///
-    /// A query that lists a prefix with no keys under it is a special case. As in Consul, it
-    /// reports the index of the whole KV table, and also wakes for keys with similar names. For
-    /// example, if there are no keys under `app/db/`, a query for that prefix may wake when
-    /// `app/web` changes. `shared_with_neighbours` describes the exact rule.
+    /// As in Consul, a query that lists a prefix with no keys under it also wakes for keys with
+    /// similar names. The prefix is shortened until it matches some keys, and then until it matches
+    /// more. With the keys `app/dns` and `app/web`, a query for `app/db/` thus watches `app/`.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -123,29 +122,27 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if prefix.is_empty() {
         return tables.index;
     }
-    let prefix_bytes = prefix.as_bytes().len();
-    // This becomes true if there is a key or a relevant tombstone under the prefix. If it stays
-    // false, the function returns the index of the whole KV table instead of an index for the
-    // prefix.
-    let mut has_own_index = newest.is_some();
-    // The index to report for a prefix is the highest index among its keys and tombstones. Old
-    // tombstones are removed eventually, which must not lower that index. So report at least
-    // `tables.floor`, which is no lower than the index of any removed tombstone.
-    let mut index = newest.unwrap_or_default().max(tables.floor);
+    let mut has_own_rows = newest.is_some();
+    let mut newest_change = newest.unwrap_or_default();
     for tombstone in tables.tombstones_under(prefix) {
-        // Suppose that `a/` was deleted recursively, and a client then lists `a/b/`. Consul acts as
-        // if there were no tombstones under `a/b/`, and reports the index of the whole KV table. To
-        // do the same, detect tombstones that come from deleting a prefix shorter than the listed
-        // one. `tree_bytes` is the length of the deleted prefix.
-        let is_from_wider_delete = tombstone
-            .tree_bytes
-            .is_some_and(|deleted_prefix_bytes| (deleted_prefix_bytes as usize) < prefix_bytes);
-        if !is_from_wider_delete {
-            has_own_index = true;
-        }
-        index = index.max(tombstone.index);
+        has_own_rows |= !is_wider_delete(tombstone.tree_bytes, prefix);
+        newest_change = newest_change.max(tombstone.index);
     }
-    if has_own_index { index } else { tables.index }
+    if !has_own_rows {
+        return tables.index;
+    }
+    // Old tombstones are removed eventually, which must not lower the prefix's index. So report at
+    // least `tables.floor`, which is no lower than the index of any removed tombstone.
+    newest_change.max(tables.floor)
+}
+
+/// True if a tombstone comes from the recursive delete of a prefix that is shorter than `listed`.
+/// `tree_bytes` is the length of the deleted prefix, or `None` after the delete of a single key.
+///
+/// Such a tombstone does not count as the listed prefix's own. If `a/` was deleted recursively,
+/// Consul acts as if there were no tombstones under `a/b/`.
+fn is_wider_delete(tree_bytes: Option<u32>, listed: &Key) -> bool {
+    tree_bytes.is_some_and(|deleted_bytes| (deleted_bytes as usize) < listed.as_bytes().len())
 }
 
 /// Returns the keys of `rows` as the KV API lists them for `?keys&separator=`. Each key is cut

@@ -179,9 +179,9 @@ fn delete(writer: &mut Writer<'_>, key: &Key) {
 
 /// Deletes every key under `prefix`.
 ///
-/// Each key's tombstone records the length of `prefix`. After a recursive delete of `a/`, Consul
-/// answers a query for `a/b/` with the index of the whole KV table. `prefix_index` does the same,
-/// and recognises that case by the recorded length being shorter than the queried prefix.
+/// Each key's tombstone records the length of `prefix`, so that a query can tell that a wider
+/// prefix than its own was deleted. After a recursive delete of `a/`, a query for `a/b/` then
+/// reports the index of the whole KV table, as in Consul.
 fn delete_tree(writer: &mut Writer<'_>, prefix: &Key) {
     let keys: Vec<Key> = writer
         .tables
@@ -201,6 +201,7 @@ fn delete_tree(writer: &mut Writer<'_>, prefix: &Key) {
 
 /// Removes a key if it exists, and leaves `tombstone` as the record of its deletion.
 fn replace_with_tombstone(writer: &mut Writer<'_>, key: &Key, tombstone: Tombstone) {
+    // `remove` also raises the index of the KV table to that of the tombstone.
     let Some(row) = writer.tables.kv.remove(key, tombstone) else {
         return;
     };
@@ -252,7 +253,8 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
     // `row` may be a copy of an earlier version of the key. Clear the creation time and author
     // stored in it, because they describe that earlier write.
-    row.creation.0.take();
+    let creation_note = &mut row.creation.0;
+    creation_note.take();
     let row = Arc::new(row);
     let old = writer.tables.kv.put(row.clone());
     // Remember the key's row from before and after the write. The pair is used later to record the

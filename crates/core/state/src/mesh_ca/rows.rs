@@ -117,7 +117,8 @@ impl ConnectTables {
     }
 
     /// Decides whether to keep trusting `replaced`, the root certificates that this datacenter had
-    /// before a restore. Call this after `self.roots` has been set to the backup's roots.
+    /// before a restore. Call this after `self.roots` has been set to the backup's roots. A restore
+    /// does not replace the ledger, so that still describes the time before the restore.
     ///
     /// If the backup is an older state of the same CA, the replaced roots stay trusted, because
     /// certificates that they have signed are still in use. If the backup is from another CA, the
@@ -128,21 +129,16 @@ impl ConnectTables {
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // The backup is from another CA, so this datacenter stops trusting the CA roots that it
-            // had before the restore. It must also forget that they were its own. Otherwise,
-            // restoring a backup with those roots would look like a return to an older state of the
-            // new CA, whose roots would then stay trusted.
-            //
-            // The `LeafKind::Agent` entries in `holds_ms` name roots that have signed this
-            // datacenter's agent certificates. `was_own_root` relies on those entries, so remove
-            // them.
+            // Forget that the replaced roots were this datacenter's own, which `was_own_root` reads
+            // from the ledger's `LeafKind::Agent` entries. Otherwise, restoring a backup with those
+            // roots would look like a return to an older state of the new CA, whose roots would
+            // then stay trusted.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
         }
-        // The backup is an older state of the same CA. Certificates that were signed by the roots
-        // from before the restore (`replaced`) are still in use, so keep trusting those roots. Add
-        // each one that the backup lacks, without its private key.
+        // Keep trusting each root from before the restore that the backup lacks, but without its
+        // private key.
         for root in replaced.iter().rev() {
             let is_restored = self.roots.iter().any(|restored| restored.id == root.id);
             if !is_restored {
@@ -156,13 +152,9 @@ impl ConnectTables {
     /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // A backup is being restored, and `root` is one of its CA roots. Check whether this
-        // datacenter has ever used that root. It has if the root is in `replaced`, the list of its
-        // roots just before the restore.
-        //
-        // An older root may have been removed from that list already. So also look in `holds_ms`.
-        // That map has an entry for each root that has signed certificates for this datacenter's
-        // agents, and the entry usually outlives the root.
+        // An older root may have left the list `replaced` already. The ledger still tells that it
+        // was this datacenter's own: it has an entry for each root that has signed certificates for
+        // this datacenter's agents, and the entry usually outlives the root.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

@@ -60,10 +60,10 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// The destination's proxy counts its errors in `calls`. This is how many of those errors the
-    /// caller's proxy reports as well, because it had already given up on the call or saw the
-    /// response break off. The leader receives the reports of both proxies, and uses this number to
-    /// avoid counting an error twice.
+    /// How many of the errors in `calls.errors` the caller's proxy also counts in
+    /// `SentCalls::unanswered`, because it had already given up on the call or saw the response
+    /// break off. The leader receives the reports of both proxies, and uses this number to avoid
+    /// counting an error twice.
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
@@ -73,6 +73,9 @@ pub struct ReceivedCalls {
 }
 
 /// The calls to one destination service, as the source's proxy saw them.
+///
+/// `calls` is the total. A failed call is also in exactly one of `error_responses`, `unreached` and
+/// `unanswered`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentCalls {
     pub destination: String,

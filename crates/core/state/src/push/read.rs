@@ -123,21 +123,21 @@ pub struct NodeSteps {
 
 impl NodeSteps {
     /// Returns the keys as this node should see them: the pending edits of rollouts on top of
-    /// `rows`, which a separate query has read from the KV store at `index`.
+    /// `rows`, which a separate query has read from the KV store at `keys_index`.
     ///
-    /// Returns `None` if a rollout has written to the store after `index`. Its values would be
+    /// Returns `None` if a rollout has written to the store after `keys_index`. Its values would be
     /// missing from both `rows` and the pending edits.
     pub fn apply(
         &self,
-        index: Index,
+        keys_index: Index,
         rows: &[Arc<KvRow>],
     ) -> Option<(KeysVersion, Vec<Arc<KvRow>>)> {
-        if index < self.keys_index_min {
+        if keys_index < self.keys_index_min {
             return None;
         }
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
-        let mut applied_ids = Vec::new();
-        for (id, edits) in &self.pending {
+        let mut applied_rollout_ids = Vec::new();
+        for (rollout_id, edits) in &self.pending {
             // If a key does not have the modify index that its edit expects, the edits were made
             // for another state, or have been stored by now. Apply none, to avoid mixing two
             // states.
@@ -147,7 +147,7 @@ impl NodeSteps {
             if !fits {
                 continue;
             }
-            applied_ids.push(id.0);
+            applied_rollout_ids.push(rollout_id.0);
             for edit in edits {
                 match edit.after() {
                     Some(row) => keys.insert(row.key(), row),
@@ -157,8 +157,8 @@ impl NodeSteps {
         }
         Some((
             KeysVersion {
-                index: index.0,
-                pushes: applied_ids,
+                index: keys_index.0,
+                pushes: applied_rollout_ids,
             },
             keys.into_values().cloned().collect(),
         ))
@@ -241,7 +241,7 @@ fn node_steps(
     filter: &RowFilter<'_>,
 ) -> (Index, NodeSteps) {
     let node = node.folded();
-    let mut index = tables.pushes.floor;
+    let mut query_index = tables.pushes.floor;
     let mut steps = NodeSteps::default();
     for rollout in tables.pushes.rollouts.values() {
         if !rollout.concerns(&prefix.0) {
@@ -254,15 +254,15 @@ fn node_steps(
         if let Some(written_at) = rollout.written() {
             // The rollout's values are now in the KV store. The node must ignore older answers from
             // the store, or it would go back to the old values.
-            index = index.max(written_at);
+            query_index = query_index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
             // The rollout was cancelled. Wake the node's blocking query, so that the node goes back
             // to the stored values.
-            index = index.max(end.index);
+            query_index = query_index.max(end.index);
         } else {
             // The rollout is still running, so send the node its edits.
-            index = index.max(selected_at);
+            query_index = query_index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)
                 .filter(|edit| filter.shows(Resource::Key, edit.row.key()))
@@ -271,7 +271,7 @@ fn node_steps(
             steps.pending.push((rollout.id, edits));
         }
     }
-    (index, steps)
+    (query_index, steps)
 }
 
 /// Returns the nodes that sync keys under `prefix` to local files or programs. Nodes that ACLs hide

@@ -29,7 +29,7 @@ pub enum Query {
     Catalog(catalog::CatalogQuery),
     /// A transaction without writes.
     Txn(txn::TxnQuery),
-    /// The certificate authority's roots.
+    /// The roots of this datacenter's own certificate authority.
     ConnectRoots,
     /// The coordinates of nodes.
     Coordinate(coordinate::CoordinateQuery),
@@ -67,7 +67,8 @@ pub enum Query {
     Prepared(PreparedRead),
     /// Configuration entries.
     Entries(Box<EntryQuery>),
-    /// The CA root certificates that the service mesh trusts.
+    /// The CA root certificates that the service mesh trusts, with their intermediates. In a
+    /// secondary datacenter these are the primary's roots, unlike in `ConnectRoots`.
     Trust,
     /// The changes that another datacenter needs in order to replicate data from this one.
     Copies(Box<CopyQuery>),
@@ -145,7 +146,10 @@ impl Query {
 }
 
 /// The two indexes that matter for a blocking query: the one to report, and the one that decides
-/// whether the query stops waiting.
+/// whether the query stops waiting. They are found without running the query.
+///
+/// `answer` corresponds to `Answer::index`. `change` is not part of an `Answer`, and is unrelated
+/// to `Answer::index_without_wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change
@@ -188,7 +192,7 @@ pub enum Body {
     Catalog(catalog::CatalogBody),
     /// A transaction's results or errors.
     Txn(Box<txn::TxnOutcome>),
-    /// The certificate authority's roots.
+    /// The roots of this datacenter's own certificate authority.
     ConnectRoots(Vec<std::sync::Arc<mesh_ca::PublicCaRoot>>),
     Coordinate(Vec<std::sync::Arc<coordinate::CoordinateRow>>),
     /// The autopilot settings, or `None` in a new cluster that has not stored any yet.
@@ -228,7 +232,8 @@ pub enum Body {
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
     /// Configuration entries.
     Entries(Vec<std::sync::Arc<EntryRow>>),
-    /// The CA root certificates that the service mesh trusts.
+    /// The CA root certificates that the service mesh trusts, with their intermediates. In a
+    /// secondary datacenter these are the primary's roots, unlike in `ConnectRoots`.
     Trust(mesh_ca::Trust),
     /// The changed rows, for another datacenter that replicates from this one. This is `None` while
     /// some server of this cluster runs a version of Tribune that is too old to support this query.

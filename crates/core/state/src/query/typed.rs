@@ -54,14 +54,15 @@ pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 
 /// Defines functions that each build a query and know how to extract its result from the response.
 ///
-/// Each function is declared as `name(arguments) = query => Variant: Type;`. `Variant` is the enum
-/// variant that holds the result, and `Type` is the type of the result.
+/// The first line has the form `QueryType: pattern => binding;`. The response `Body` is matched
+/// against `pattern`, and the result is then looked for in the variable `binding`:
 ///
-/// A first line comes before those declarations. It names the query type, and says where in the
-/// response `Body` to look for each `Variant`:
+/// - `Query: body => body;` binds the whole `Body`, so the result is a variant of `Body` itself.
+/// - `Query: Body::Kv(body) => body;` unwraps `Body::Kv`, so the result is a variant of the enum
+///   inside it.
 ///
-/// - `Query: body => body;` means that the variants belong to `Body` itself.
-/// - `Query: Body::Kv(body) => body;` means that they belong to the enum inside `Body::Kv`.
+/// Each further line declares a function as `name(arguments) = query => Variant: Type;`. `Variant`
+/// is the enum variant that holds the result, and `Type` is the type of the result.
 macro_rules! queries {
     ($query_type:ty: $body_pattern:pat => $inner_body:ident; $(
         $name:ident($($argument:ident: $argument_type:ty),*)
@@ -81,6 +82,7 @@ macro_rules! queries {
 
 // Constructors for miscellaneous queries. Each of these has its own variant of `Body` for its
 // result, whereas the groups further down share a variant such as `Body::Kv`.
+// The results of these queries are variants of `Body` itself, with nothing to unwrap first.
 queries! { Query: body => body;
     sessions(which: SessionQuery) = Query::Session(which) => Body::Session: Vec<Arc<SessionRow>>;
     coordinates(which: CoordinateQuery) = Query::Coordinate(which)

@@ -66,19 +66,14 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     let is_own = true;
     note_deletion(writer, id, is_own);
 
-    // Secondary datacenters learn of deleted intentions only when they fetch all configuration
-    // entries. Force them to do that, by marking the list of recently changed entries as
-    // incomplete.
+    // No configuration entry has changed, so secondary datacenters learn of this deletion only when
+    // they fetch all entries. They do that if their last fetch was before `floor`, so raise it to
+    // the current index.
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let recent_changes = &mut copies.lines.of_mut(RowFamily::Entries).log;
-    // A client has deleted an intention that this datacenter does not have, but that secondary
-    // datacenters may still have. No configuration entry has changed, so the deletion cannot be
-    // listed in `recent_changes`. Secondaries learn of it only when they fetch all entries. They do
-    // that if their last fetch was before the index `floor`, so raise `floor` to the current index.
     recent_changes.floor = writer.index;
-    // `last` is the log index of the latest change to configuration entries, and is reported to the
-    // datacenters that replicate them. This function has just recorded the deletion of an
-    // intention, which counts as a change, so advance `last` to the current log entry.
+    // The deletion also counts as the latest change to configuration entries, whose index is
+    // reported to the datacenters that replicate them.
     recent_changes.last = writer.index;
     writer.events.push(Event::Copies);
     true
@@ -92,7 +87,7 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
 /// lose an intention that is still wanted. This cannot be checked after the restore, because the
 /// backup may be older than the recreated intention.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
-    for id in recreated_intentions(writer) {
+    for id in listed_but_present(writer) {
         Arc::make_mut(&mut writer.tables.copies)
             .deleted_intentions
             .remove(&id);
@@ -106,7 +101,7 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
 /// primary datacenter passes true for `repeats_deletions`. Each intention is then listed again as
 /// deleted at the current index, unless the backup has brought it back.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
-    let in_backup = recreated_intentions(writer);
+    let in_backup = listed_but_present(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
     if !repeats_deletions {
         return;
@@ -119,8 +114,10 @@ pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     }
 }
 
-/// Returns the intentions that are on the list of recently deleted intentions, but exist again.
-fn recreated_intentions(writer: &Writer<'_>) -> SortedSet<IntentionId> {
+/// Returns the intentions that are on the list of recently deleted intentions, but exist in the
+/// current configuration entries. Either a client has created them again, or a restore has brought
+/// them back.
+fn listed_but_present(writer: &Writer<'_>) -> SortedSet<IntentionId> {
     let deleted = &writer.tables.copies.deleted_intentions;
     let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
     keys.order();

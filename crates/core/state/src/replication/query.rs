@@ -51,9 +51,9 @@ pub struct SourceHead {
     pub position: EpochIndex,
     /// Version vectors that summarize which writes the sender of this reply has made or replicated.
     pub lineage: Lineage,
-    /// One random id for each period in the history of the cluster that sent this reply, oldest
-    /// first. The first period began when the cluster was created, and each restore or recovery
-    /// begins another.
+    /// One random id for each era of the cluster that sent this reply, oldest first. The first era
+    /// began when the cluster was created, and each restore or recovery begins another. The epochs
+    /// that elections begin within an era are not listed.
     ///
     /// The receiver uses these ids to tell which writes originated in the sending cluster, and
     /// whether that cluster has ever been restored.
@@ -91,6 +91,10 @@ impl SourceHead {
 }
 
 /// A source datacenter's answer to a `CopyQuery`.
+///
+/// The reply has no rows (`is_only_position`), all rows (`is_complete`), or, if neither flag is
+/// set, only some of them. The two flags are never both set. `has_news` is separate: a reply
+/// without rows also says whether anything has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceChanges {
     pub head: SourceHead,

@@ -79,22 +79,19 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     }
 
     let change_logs = RowFamily::ALL.into_iter().flat_map(|family| {
-        // `log` is the list of the rows of this kind, such as ACL objects, that have changed
-        // recently. It is not the Raft log.
-        let log = &tables.lines.of(family).log;
-        let changed = log
+        // `lines` has the replication state of each family of rows, such as the ACL objects.
+        let recent_changes = &tables.lines.of(family).log;
+        let changed = recent_changes
             .rows
             .after(BEFORE_FIRST_INDEX)
             .map(|(index, id)| CopyRecord::Changed(id.clone(), *index));
-        // `log` lists the recently changed rows, and the snapshot gets a `Changed` record for each.
-        // It also has two indexes: `last` is that of the latest write, and `floor` is the one after
-        // which the list is complete. Loading a `Changed` record adds the row like a new write,
-        // which can raise both indexes. So save the indexes in a final `Log` record, which sets
-        // them back to their correct values.
+        // The `Log` record must come last, because loading a `Changed` record acts like a new
+        // write, and can raise the two indexes that `Log` restores. `last` is the index of the
+        // latest write, and `floor` the one after which the list of changes is complete.
         changed.chain([CopyRecord::Log {
             family,
-            floor: log.floor,
-            last: log.last,
+            floor: recent_changes.floor,
+            last: recent_changes.last,
         }])
     });
     let conflicts = tables
@@ -137,6 +134,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
 
+    // `section` boxes each iterator, so that they all fit in one list.
     let sections = vec![
         section(lineage),
         section(change_logs),

@@ -101,19 +101,17 @@ impl AffectedNodes<'_> {
     /// Adds to `self.nodes` the nodes whose sessions may end when `row` is written to the catalog.
     /// Sessions end when their node is renamed or replaced.
     ///
-    /// A node is also added if `row` merely gives it a new id. That alone ends no session, but a
-    /// later operation of the same transaction could register the new id under another name, and
-    /// thereby rename the node.
+    /// A node is also added if `row` merely gives it a new id. For example, a transaction could
+    /// give node `a` the id `x`, and then register `x` as node `b`, which renames `a`.
     fn add_node_row(&mut self, row: &NodeRow) {
+        // A rename is recognised by the node's id, so a row without an id renames no node.
         if row.id.is_empty() {
             return;
         }
         match self.view.catalog().node_by_id(&row.id) {
-            // The catalog already has this node, with the same id and the same name. Writing `row`
-            // neither renames nor replaces it, so no session is at risk.
+            // Same id and same name: no node is renamed or replaced, so no session is at risk.
             Some(owner) if owner.node == row.node => return,
-            // The catalog already has a node with the id `row.id`, but its name is not `row.node`.
-            // Writing `row` will rename that node, which ends its sessions.
+            // Same id but another name: the node is renamed, which ends its sessions.
             Some(owner) => self.add_node(&owner.node),
             None => self.has_unknown_node_id = true,
         }

@@ -118,13 +118,13 @@ impl Sighting {
 }
 
 impl Pairs {
-    /// Returns the size up to which `self.confirmed`, the map of (caller, called service) pairs,
-    /// may grow while new callers of `destination` are added. That size respects two limits:
-    /// `PAIRS_MAX` pairs in all, and `CALLERS_MAX` callers of one service.
+    /// Returns the total number of confirmed (caller, called service) pairs up to which new callers
+    /// of `destination` may be added. The total includes the pairs that are already stored. It
+    /// respects two limits: `PAIRS_MAX` pairs in all, and `CALLERS_MAX` callers of one service.
     ///
-    /// Counting the callers of a service takes a scan, whereas the size of the map is known at
-    /// once. So call this function once for each report of a proxy, and pass the result to
-    /// `Pairs::receive` for each caller in the report.
+    /// Counting the callers of a service takes a scan. So call this function once for each report
+    /// of a proxy, and pass the result as `pairs_max` to `Pairs::receive` for each caller in the
+    /// report.
     pub fn room_for(&self, destination: &str) -> usize {
         // Count the known callers of `destination`. The map is sorted by destination and then by
         // caller, so an empty caller name marks the start of their range.
@@ -137,12 +137,13 @@ impl Pairs {
         PAIRS_MAX.min(pairs_of_other_services + CALLERS_MAX)
     }
 
-    /// Records a (caller, called service) pair that the called service's proxy has reported.
-    /// Returns the key under which to count the calls.
+    /// Records that the called service's proxy has reported receiving calls from a caller. Returns
+    /// the (caller, called service) pair under which to count the calls, which is the first of
+    /// these that can be stored:
     ///
-    /// If the pair is new and `pairs_max` pairs are already stored, or if a name is too long, the
-    /// key has `*` as the caller. If that key cannot be stored either, for example because
-    /// `PAIRS_WITH_WILDCARDS_MAX` pairs are stored, both names in the key are `*`.
+    /// 1. `pair` itself. A new pair needs short names, and fewer than `pairs_max` stored pairs.
+    /// 2. `pair` with `*` as the caller, within the limit `PAIRS_WITH_WILDCARDS_MAX`.
+    /// 3. The pair in which both names are `*`.
     pub fn receive(
         &mut self,
         now: Duration,

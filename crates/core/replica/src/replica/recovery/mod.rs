@@ -72,33 +72,33 @@ pub enum RecoveryError {
 
 impl Survivor {
     /// Loads the state of the server with the Raft id `id`, so that a cluster that has lost its
-    /// majority can be rebuilt from it. `recovered` holds the snapshot and the log entries that
+    /// majority can be rebuilt from it. `on_disk` holds the snapshot and the log entries that
     /// were read from that server's data directory.
     ///
     /// # Errors
     /// Fails if the data cannot be loaded, or belongs to another server.
     pub fn load(
         disk: &dyn Disk,
-        mut recovered: RecoveredLog,
+        mut on_disk: RecoveredLog,
         id: u64,
     ) -> Result<Survivor, BootError> {
-        let hard_state = recovered.hard_state;
-        let (snapshot_index, snapshot_term) = match &recovered.snapshot {
+        let hard_state = on_disk.hard_state;
+        let (snapshot_index, snapshot_term) = match &on_disk.snapshot {
             Some((meta, _)) => (meta.index, meta.term),
             None => (0, 0),
         };
-        let (last_index, last_term) = match recovered.entries.last() {
+        let (last_index, last_term) = match on_disk.entries.last() {
             Some(entry) => (entry.index, entry.term),
             None => (snapshot_index, snapshot_term),
         };
         // Recovery keeps every entry in the log, including any that may never have been committed.
-        recovered.hard_state.commit = last_index;
+        on_disk.hard_state.commit = last_index;
         let config = ReplicaConfig {
             id,
             ..ReplicaConfig::default()
         };
         let now = Duration::ZERO;
-        let replica = boot::boot(disk, recovered, config, now)?;
+        let replica = boot::boot(disk, on_disk, config, now)?;
         Ok(Survivor {
             replica,
             hard_state,
@@ -189,6 +189,8 @@ impl Survivor {
             term,
             members,
         };
+        // `write_snapshot` returns a retryable error, such as a full disk, inside `Ok`, so that a
+        // running server can carry on. Here it fails the recovery, and the old state remains.
         let (_, retryable_error) = boot::write_snapshot(disk, &order)?;
         match retryable_error {
             Some(error) => Err(error.into()),

@@ -32,6 +32,13 @@ enum PathExtent {
 /// The condition that no request meets.
 const NEVER: Condition = Condition::Any(Vec::new());
 
+/// Returns the stand-in for a matcher that Tribune cannot evaluate. It is the result that lets the
+/// rule match: true, or false inside a `!`. The route's 503 then covers every request that the rule
+/// may be meant for.
+fn assume_rule_matches(is_negated: bool) -> Condition {
+    if is_negated { NEVER } else { Condition::ALWAYS }
+}
+
 /// What a variable such as `{name}` matches in a host name: one label.
 const HOST_LABEL_REGEX: &str = "[^.]+";
 /// What a variable such as `{name}` matches in a path: one segment.
@@ -97,10 +104,7 @@ impl Translator<'_> {
                 Err(Failure::Invalid(problem)) => Err(problem),
                 Err(Failure::Unevaluable(problem)) => {
                     self.untested.get_or_insert(problem);
-                    // Tribune cannot evaluate this matcher, so assume the result that lets the rule
-                    // match: true, or false inside a `!`. The route's 503 then covers every request
-                    // that the rule may be meant for.
-                    Ok(if is_negated { NEVER } else { Condition::ALWAYS })
+                    Ok(assume_rule_matches(is_negated))
                 }
             },
         }
@@ -202,8 +206,11 @@ impl Translator<'_> {
         Ok(NEVER)
     }
 
+    /// Translates a pattern for the host. In Traefik 2 it is a template, even if it has no
+    /// variables. In Traefik 3 it is a regular expression.
     fn host_pattern(&self, text: &str) -> Result<Condition, Failure> {
-        let regex = if self.is_template(text) || self.syntax == Some(Syntax::V2) {
+        let is_version2 = self.is_template(text) || self.syntax == Some(Syntax::V2);
+        let regex = if is_version2 {
             format!("(?i)^{}$", self.template_regex(text, HOST_LABEL_REGEX)?)
         } else {
             text.to_owned()
@@ -211,6 +218,8 @@ impl Translator<'_> {
         self.pattern(&regex).map(Condition::HostRegex)
     }
 
+    /// Translates a path or a path prefix. Without variables, Traefik 2 and 3 read it alike, so
+    /// only a template needs special handling.
     fn path(&self, matcher: &str, path: &str, extent: PathExtent) -> Result<Condition, Failure> {
         let is_whole = extent == PathExtent::Whole;
         if !path.starts_with('/') {
