@@ -145,14 +145,7 @@ pub(super) fn report_wait(
 ) -> Result<(), Failure> {
     let mut nodes = applied.nodes.clone();
     let mut line = summary(&nodes);
-    let current = nodes.iter().filter(|node| node.state == NodeState::Current);
-    // `age_ms` is the time since a node applied the write, so the slowest node has the lowest
-    // value.
-    if let Some(slowest) = current.min_by_key(|node| node.age_ms)
-        && let Some(time) = began
-            .elapsed()
-            .checked_sub(Duration::from_millis(slowest.age_ms))
-    {
+    if let Some((slowest, time)) = slowest_node(&nodes, began) {
         let node = tribune_api::visible::line(&slowest.node);
         line = format!("Slowest: {node}, after {} ms\n{line}", time.as_millis());
     }
@@ -160,6 +153,15 @@ pub(super) fn report_wait(
     console.print(&format!("{}{line}\n", nodes_table(&nodes)));
     let needs_node = true;
     require_all_current(applied, needs_node)
+}
+
+/// Returns the node that applied the new values last, and how long after `began` it did so.
+fn slowest_node(nodes: &[NodeProgress], began: Instant) -> Option<(&NodeProgress, Duration)> {
+    let current = nodes.iter().filter(|node| node.state == NodeState::Current);
+    // `age_ms` is the time since a node applied the values, so the last node has the lowest.
+    let slowest = current.min_by_key(|node| node.age_ms)?;
+    let since_applied = Duration::from_millis(slowest.age_ms);
+    Some((slowest, began.elapsed().checked_sub(since_applied)?))
 }
 
 /// Polls the servers until every node has applied the write `written`, has failed or is down, or
@@ -178,6 +180,8 @@ pub(super) fn poll_until_settled(
         let is_late = began.elapsed() >= timeout;
 
         let answer = match written {
+            // Unlike `Goal::Index`, this request also sends the number of written keys. The servers
+            // use it to check whether a later write has changed any of those keys.
             Some(written) => requests.wait(requests.client.kv().applied(prefix, written)),
             None => read(requests, prefix, Goal::Newest),
         };

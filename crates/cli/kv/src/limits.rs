@@ -74,12 +74,9 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let resets = flags.bool("reset");
     let has_new_limits = !query.is_empty();
     let changes_limits = resets || has_new_limits;
-    let has_prefix = !flags.words.is_empty();
     let turns_history_off = flags.text("history") == Some("0");
-    if changes_limits && has_prefix {
-        // Call `write_target` only to validate the arguments. It fails if the prefix is empty, or
-        // if both a prefix and `-all` are given.
-        write_target(flags)?;
+    if changes_limits {
+        validate_prefix(flags)?;
     }
     // The agent asks for the parameter `all` as a confirmation before it turns off the history of
     // all keys, because that erases every old value. Do not send the parameter with any other
@@ -93,7 +90,8 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 
     if changes_limits {
-        if !has_prefix && !flags.bool("all") {
+        let lacks_target = flags.words.is_empty() && !flags.bool("all");
+        if lacks_target {
             allow_missing_prefix(console, flags, &requests)?;
         }
         let method = if resets { "DELETE" } else { "PUT" };
@@ -103,12 +101,21 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let in_effect: Vec<HistoryLimits> = requests.get(path, &Params::new())?;
     output::show(console, as_json, &in_effect, |limits| limits_table(limits));
     if turns_history_off {
-        // The servers keep a history of the old values of keys. Turning that history off erases the
-        // old values, just as `kv purge` does. Other datacenters replicate the keys, so warn about
-        // each one that may still have the old values.
+        // Turning the history off erases the old values of keys, just as `kv purge` does. Other
+        // datacenters replicate the keys, so warn about each one that may still have the old
+        // values.
         datacenters::warn_of_unreached(console, &requests, prefix);
     }
     Ok(())
+}
+
+/// Fails if a prefix is given, but is empty or is combined with `-all`. A missing prefix is left to
+/// `allow_missing_prefix`.
+fn validate_prefix(flags: &Parsed) -> Result<(), Failure> {
+    if flags.words.is_empty() {
+        return Ok(());
+    }
+    write_target(flags).map(drop)
 }
 
 fn limits_table(in_effect: &[HistoryLimits]) -> String {
@@ -178,9 +185,8 @@ fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     )?;
     let requests = Requests::new(console, flags)?;
     let purged: Written = requests.send("PUT", ("/v1/kv-purge/", key), &query, &Value::Null)?;
-    // `recurse` is the only parameter that `query` can contain, so a non-empty `query` means that
-    // `key` was treated as a prefix.
-    let is_prefix = !query.is_empty() || key.ends_with('/');
+    let is_recursive = query.iter().any(|(name, _)| *name == "recurse");
+    let is_prefix = is_recursive || key.ends_with('/');
     if purged.keys == 0 && !is_prefix {
         console.line(&format!(
             "{key} has no old values. A prefix needs a trailing slash"

@@ -82,7 +82,9 @@ impl Requests {
         })
     }
 
-    /// Returns true if the last failed request may succeed when it is retried.
+    /// Returns true if the last request that failed in `wait` may succeed when it is retried.
+    /// `get`, `read` and `send` use `wait`. Errors of requests that are run with `block_on` are not
+    /// recorded.
     pub fn last_error_is_transient(&self) -> bool {
         self.last_error_is_transient.get()
     }
@@ -126,16 +128,22 @@ impl Requests {
         let params = borrowed(params);
         let request = raw::send_with(&self.client, "PUT", (&route, key), &params, body);
         match self.block_on(request) {
-            Ok(answer) => return Ok(Some(answer)),
+            Ok(answer) => Ok(Some(answer)),
             // The agent or the servers do not support dry runs.
-            Err(error) if matches!(error.status(), Some(404 | 501)) => {}
-            Err(error) => return Err(failure(error)),
+            Err(error) if matches!(error.status(), Some(404 | 501)) => {
+                self.refuse_running_rollout(key)?;
+                Ok(None)
+            }
+            Err(error) => Err(failure(error)),
         }
-        match self.newest_rollout_state(key)? {
+    }
+
+    fn refuse_running_rollout(&self, prefix: &str) -> Result<(), Failure> {
+        match self.newest_rollout_state(prefix)? {
             Some(RolloutState::Running) => Err(failure(
                 "a staged rollout is in progress: see `tribune kv steps`",
             )),
-            _ => Ok(None),
+            _ => Ok(()),
         }
     }
 

@@ -120,14 +120,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     // Fail at once if the agent is unreachable. After this first request, the watch retries on
     // errors.
+    //
+    // The request only tests the agent. So if the watch covers all datacenters, it goes to the
+    // agent's own datacenter alone.
     let is_for_all_datacenters = flags.text("datacenter") == Some(ALL_DATACENTERS);
-    let first_request_client = if is_for_all_datacenters {
+    let probe_client = if is_for_all_datacenters {
         console.client(&flags.without("datacenter"))?
     } else {
         client.clone()
     };
     console.wait(
-        first_request_client.status().leader(),
+        probe_client.status().leader(),
         "Error querying Consul agent",
     )?;
     let runner = Runner::new(plan);
@@ -178,11 +181,8 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     while !console.is_output_closed && console.write_error.is_none() {
         match feed.next_json().await {
             Ok((name, data)) => {
-                // Merge the JSON objects `head` and `data` as text, by removing the closing brace
-                // of the first and the opening brace of the second.
                 let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
-                let fields = data.strip_prefix('{').unwrap_or("}");
-                console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
+                console.data(merged_line(&head, &data).as_bytes());
                 has_printed_event = true;
             }
             Err(error) if has_printed_event && error.is_transient() => {
@@ -194,9 +194,18 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     Ok(())
 }
 
+/// Merges the JSON objects `head` and `data` into one line, without parsing them. If `data` is not
+/// an object, it is left out, and only a closing brace follows the fields of `head`.
+fn merged_line(head: &str, data: &str) -> String {
+    let unclosed_head = head.trim_end_matches('}');
+    let unopened_data = data.strip_prefix('{').unwrap_or("}");
+    format!("{unclosed_head},{unopened_data}\n")
+}
+
 /// Converts the flags to the description of what to watch.
 fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     let mut parameters = Map::new();
+    // `flags.given` treats a flag with an empty value as absent, whereas `flags.text` returns it.
     for flag in [
         "type", "key", "prefix", "service", "state", "name", "filter",
     ] {

@@ -148,15 +148,19 @@ struct GrpcAddresses {
 }
 
 /// Asks the agent for its gRPC port, and returns that port's address on the host of the HTTP API.
-fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<String, Failure> {
+/// The address has the same form as a value of `-grpc-addr`. If the agent reports its ports, the
+/// scheme tells `parse_address` whether the chosen port uses TLS.
+fn ask_agent(console: &mut Console, agent: &Agent, has_grpc_ca: bool) -> Result<String, Failure> {
     let host = tribune_client::raw::host(&agent.client);
     let agent_self = match agent.get::<AgentSelf>("/v1/agent/self", "", &[]) {
         Err(error) if error.status() == Some(403) => {
-            let port = if prefers_tls {
+            let port = if has_grpc_ca {
                 USUAL_TLS_PORT
             } else {
                 USUAL_PLAIN_PORT
             };
+            // This address needs no scheme, because without one `parse_address` also chooses TLS by
+            // `has_grpc_ca`.
             let address = joined(&host, port);
             console.error(&format!(
                 "The token lacks agent:read, so the gRPC port is assumed to be {address}. If it \
@@ -174,15 +178,15 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
         .flatten()
         .find(|address| address.starts_with("unix://"));
     let url = |scheme: &str, port: u64| format!("{scheme}://{}", joined(&host, port));
-    // If the agent has both a plain and a TLS port for gRPC, `prefers_tls` chooses between them. In
-    // all other cases, use the first of these that exists: the plain port, a Unix socket, or the
-    // TLS port.
+    // If the agent has both a plain and a TLS port for gRPC, a configured gRPC CA selects the TLS
+    // port. In all other cases, use the first of these that exists: the plain port, a Unix socket,
+    // or the TLS port.
     match (
         enabled_port(ports.plain),
         enabled_port(ports.tls),
         unix_socket,
     ) {
-        (Some(_), Some(tls_port), _) if prefers_tls => Ok(url("https", tls_port)),
+        (Some(_), Some(tls_port), _) if has_grpc_ca => Ok(url("https", tls_port)),
         (Some(plain_port), _, _) => Ok(url("http", plain_port)),
         (None, _, Some(unix_socket)) => Ok(unix_socket),
         (None, Some(tls_port), None) => Ok(url("https", tls_port)),

@@ -132,8 +132,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
-        // This task passes the agent's updates to the proxy, and ends only if the agent refuses the
-        // proxy. The `select!` drops the task and `update_sender`, which makes the proxy shut down.
+        // This future passes the agent's updates to the proxy, and ends only if the agent refuses
+        // the proxy.
         let follow_agent = stream::follow(agent.client.clone(), name, update_sender);
         let outcome = tokio::select! {
             why = follow_agent => Err(failed("Error starting the proxy")(why)),
@@ -143,6 +143,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             () = exit_signals.next() => Ok(()),
         };
 
+        // The `select!` above has dropped `follow_agent`, and with it `update_sender`. The closed
+        // channel tells the proxy to shut down, so awaiting the proxy now waits for its end.
         let shut_down = async {
             if flags.bool("register") {
                 deregister(console, &agent, &id).await;
@@ -274,7 +276,11 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<ProxyIde
     }
 }
 
-/// Identifies the proxy for `-service=NAME`. With `-register`, it registers the proxy first.
+/// Identifies the proxy for `-service=NAME`, in one of three ways:
+///
+/// - With `-register`, the proxy is registered first.
+/// - With `-gateway`, the gateway's existing registration is looked up.
+/// - Otherwise, the proxy runs without a registration.
 fn identify_by_service(
     agent: &Agent,
     name: &str,
@@ -290,7 +296,12 @@ fn identify_by_service(
     if flags.given("gateway").is_some() {
         return find_proxy(agent, ProxySelector::GatewayNamed(name)).map(ProxyIdentity::registered);
     }
-    // The proxy runs without a registration, so it sends its definition to the agent.
+    identify_unregistered(name, flags)
+}
+
+/// Describes a sidecar of the service `name` that runs without a registration. The agent learns of
+/// that proxy from its JSON definition instead of an id, so the service's name stands in as the id.
+fn identify_unregistered(name: &str, flags: &Parsed) -> Result<ProxyIdentity, Failure> {
     let given = registration::of_built_in(name, flags)?;
     let service = NodeService {
         kind: given.kind,

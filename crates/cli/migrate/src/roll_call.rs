@@ -13,18 +13,12 @@ use tribune_client::{Client, Error};
 
 use crate::consul;
 
-/// To count the pool members that can reach a server, we have the server ask every member for its
-/// gossip keys, and count the replies. This is the most times that we do so if gossip is encrypted.
-/// Once is not enough, because a packet can get lost, and a member may not have heard of the server
-/// yet.
+/// The most keyring queries that are sent if gossip is encrypted. One is not enough, because a
+/// packet can get lost, and a member may not have heard of the server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// Replaces `ATTEMPTS_MAX` in a pool whose gossip is not encrypted.
-///
-/// To count the members that can reach a server, we have that server send a keyring query to all of
-/// them. That works even without encryption, because the members then reply with an error. But
-/// older versions of Tribune do not pass the query on to other members in that case, so more
-/// attempts are needed. In a small pool, each attempt misses a given member about one time in
-/// three.
+/// The most keyring queries that are sent if gossip is not encrypted. Older versions of Tribune
+/// then do not relay the query, so in a small pool each attempt misses a given member about one
+/// time in three. Gossip picks its recipients at random, so more attempts reach more members.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
 /// server delays its response by a time that grows with the size of the pool.
@@ -43,10 +37,9 @@ const FAILURE: &str = "failure";
 pub(crate) enum Replies {
     /// The number of pool members that answered the keyring query with a list of their gossip keys.
     WithKeys(usize),
-    /// To count the pool members that can reach a server, we have that server ask every member for
-    /// its gossip keys. This is the number of members that replied with an error. If gossip is not
-    /// encrypted, all replies are errors, because there are no keys to list. An error still shows
-    /// that the member can reach the server.
+    /// The number of pool members that answered the keyring query with an error, which still shows
+    /// that they can reach the server. If gossip is not encrypted, all replies are errors, because
+    /// there are no keys to list.
     ///
     /// A Tribune server without encryption does not ask the other members at all, so its count says
     /// nothing about them.
@@ -63,11 +56,7 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // We count the members that can reach a server by having it send a gossip query for
-            // their encryption keys. The members have replied with errors, which usually means that
-            // gossip is not encrypted. Older versions of Tribune then do not relay the query, so it
-            // may miss some members. Gossip picks its recipients at random, so more attempts reach
-            // more of them.
+            // Errors usually mean that gossip is not encrypted.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -86,21 +75,17 @@ struct Answer {
 /// members.
 #[derive(Default)]
 struct Tally {
-    /// To count the pool members that can reach a server, we have it query all of them. Packets can
-    /// get lost, so the query is repeated. This is the highest number of replies to any one
-    /// attempt, so at least this many members can reach the server.
+    /// The highest number of replies to any one keyring query, with keys or with errors. Either
+    /// kind of reply proves contact, so at least this many members can reach the server.
     count_max: usize,
-    /// To test which pool members can reach a server, we have it ask them for their gossip keys,
-    /// because every member replies directly to that server. These are the names of the members
-    /// that have replied with the error `EMPTY_KEYRING`, which is as good as any other reply. The
-    /// server's response does not name the members that replied without an error.
+    /// The names of the members that have answered a keyring query with the error `EMPTY_KEYRING`.
+    /// The server does not name the members that replied without an error.
     names: BTreeSet<String>,
 }
 
 impl Tally {
-    /// We count the pool members that can reach a server by having the server query all of them.
-    /// Packets can get lost, so the query is repeated. This adds the replies to one attempt, and
-    /// returns how many different members have replied so far.
+    /// Adds the replies to one keyring query, and returns how many different members have replied
+    /// so far.
     ///
     /// The result is a lower bound. The server's response only counts the successful replies,
     /// without names, so we cannot tell whether two attempts reached the same members.
@@ -108,9 +93,7 @@ impl Tally {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // Return the total in the same variant as the latest attempt. The variant says whether the
-        // members replied with their gossip keys or with errors. Errors usually mean that gossip is
-        // not encrypted, and the caller then needs more attempts to reach all members.
+        // Keep the variant of the latest attempt, because it determines how many attempts are made.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

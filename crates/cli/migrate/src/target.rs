@@ -1,9 +1,10 @@
 //! The requests that a migration from Consul sends to Tribune's cluster: reading and changing its
-//! mode, and saving and restoring snapshots.
+//! mode, and saving and restoring snapshots. The module `consul` only supplies HTTP helpers here,
+//! which work with both products.
 //!
 //! The cluster's *mode* says whether it accepts writes, and whether Consul's agents can see its
-//! servers. A server is *offered* if those agents treat it as one of their servers. The module
-//! `consul` only supplies HTTP helpers here, which work with both products.
+//! servers. `serves_consul_agents` is a server's setting, which allows it to handle those agents.
+//! The server is *offered* while the agents actually treat it as one of their servers.
 
 use std::io::Cursor;
 use std::time::{Duration, Instant};
@@ -64,9 +65,8 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        // The default of `-timeout` is longer for steps that the operator carries out by hand.
-        // Tribune's servers announce themselves to Consul's agents automatically, so the wait for
-        // that uses the normal default.
+        // `-timeout` can shorten the wait for Tribune to offer its servers. That wait needs no
+        // action by the operator, so the longer default for manual steps does not apply.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -234,8 +234,10 @@ impl Tribune {
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [
+            // Restore only if the cluster refuses other writes.
             ("standby", "true"),
             ("above", index.as_str()),
+            // Skip the backup of Tribune's current data that a restore normally makes first.
             ("save", "false"),
         ];
         let report = self.retry(is_transient, async || {

@@ -347,6 +347,8 @@ impl BalancedService {
             None if selection.targets().next().is_none() => {
                 Err(settings.no_instance("none passes its checks".to_owned()))
             }
+            // The instances may also all be in `tried`. This message is not seen then, because
+            // `request` returns the error of its last attempt instead.
             None => Err(settings.no_instance(format!("all have {OPEN_MAX} requests in flight"))),
         }
     }
@@ -527,12 +529,12 @@ async fn watch_instances(settings: Settings, began: Instant, known: watch::Sende
         // If the service has no healthy instance left, look up the nodes of the vanished instances.
         // If a node is still in the catalog, its instances were really deregistered. If it is gone
         // too, its agent may only be restarting, so its instances stay in use for a while.
-        let missing = known.borrow().selection.missing_nodes(&instances);
-        let departed = departed_nodes(&transport, missing).await;
+        let vanished_nodes = known.borrow().selection.missing_nodes(&instances);
+        let maybe_restarting = nodes_not_in_catalog(&transport, vanished_nodes).await;
         known.send_modify(|known| {
             let selection = Arc::new(known.selection.follow(
                 &instances,
-                &departed,
+                &maybe_restarting,
                 began.elapsed(),
             ));
             *known = KnownInstances {
@@ -557,15 +559,15 @@ fn store_initial_selection(known: &watch::Sender<KnownInstances>, empty: &Arc<Se
 
 /// Returns those of `nodes` that are missing from the catalog. A node whose lookup fails is
 /// returned too, so that its instances stay in use in case of doubt.
-async fn departed_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
-    let mut departed = BTreeSet::new();
+async fn nodes_not_in_catalog(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
+    let mut absent = BTreeSet::new();
     for name in nodes {
         let found = Catalog(transport).node(&name).await;
         if !found.is_ok_and(|found| found.node.is_some()) {
-            departed.insert(name);
+            absent.insert(name);
         }
     }
-    departed
+    absent
 }
 
 /// Looks up the agent's node, zone and region, from which the distance to instances is measured.

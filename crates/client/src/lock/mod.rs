@@ -184,13 +184,13 @@ impl Lock {
     fn require_watchable_key(&self) -> Result<(), Error> {
         let any_index = 1;
         let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
-        if !exact::is_clean(&blocking_query.path) {
-            // The agent would normalise this path, so the key can be read only through `/v1/txn`. A
-            // transaction cannot be a blocking query, so this conversion fails. Call it anyway,
-            // because its error explains the problem to the user.
-            exact::transaction(&blocking_query)?;
+        if exact::is_clean(&blocking_query.path) {
+            return Ok(());
         }
-        Ok(())
+        // The agent would normalise this path, so the key can be read only through `/v1/txn`. A
+        // blocking query cannot be converted to a transaction, and the conversion's error explains
+        // that to the user.
+        exact::transaction(&blocking_query).map(drop)
     }
 
     /// Creates a session, and competes for the lock with it until the deadline.
@@ -218,7 +218,8 @@ impl Lock {
     /// proved this was sent. Returns `None` if the deadline passes first.
     ///
     /// Failed requests are retried here, but a lost session is left to `try_acquire`. Both share
-    /// `failures`, so that one time limit covers both kinds of retry.
+    /// `failures`, so that one time limit covers both kinds of retry. `failures` only remembers
+    /// when the errors began, so it does no harm if both functions pass it the same error.
     async fn wait_until_held(
         &self,
         session: &str,

@@ -10,16 +10,42 @@
 
 use std::time::Duration;
 
+/// After a successful renewal of a session, this client assumes for a limited time that the session
+/// is alive. It sends this many renewals during that time, so that a lost request does not make it
+/// give up the session.
+pub(crate) const RENEWALS: u32 = 3;
+pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
+/// A lock-delay below this value is treated as no delay. Programs set a tiny value when they want
+/// to disable the delay.
+///
+/// A session can be invalidated at any moment, and only the lock-delay then keeps others from
+/// taking its locks. To notice that in time, this client renews the session several times per
+/// lock-delay. With a tiny lock-delay, it would flood the agent with renewals.
+const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
+/// The servers limit every lock-delay to this value.
+const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
+/// If this client's own lock has a session without a lock-delay, the program may assume that it
+/// still holds the lock for this long after each successful renewal.
+///
+/// Without a lock-delay, another program can take the lock as soon as the session is invalidated,
+/// so some risk always remains. This value protects against one cause of invalidation: a failure of
+/// the agent through which the session is renewed. The renewals stop at once, but gossip needs two
+/// seconds to detect the failure. By then, the program already regards its lock as lost.
+const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
+/// How soon a failed renewal is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
 /// The period during which a program may assume that its session is alive.
 #[derive(Debug)]
 pub(crate) struct Lease {
     /// The session's time to live, or zero if it has none.
     ttl: Duration,
-    /// How long the lease stays valid after the session was confirmed to be alive.
+    /// How long the lease stays valid after the session was confirmed to be alive. It is normally
+    /// derived from the session's lock-delay.
     span: Duration,
-    /// How long the lease stays valid after a successful renewal, if the session has no lock-delay
-    /// or only a negligible one. For other sessions, that length is derived from the lock-delay.
-    span_without_delay: Duration,
+    /// What `span` becomes if the session turns out to have no lock-delay, or only a negligible
+    /// one.
+    fallback_span: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
     confirmed_at: Duration,
@@ -35,31 +61,29 @@ impl Lease {
     /// period (the lease) begins at `now`. Until it has expired, each successful renewal extends
     /// it, and so does any other response that the caller reports with [`Lease::confirmed`].
     pub(crate) fn new(now: Duration, ttl: Duration, lock_delay: Duration) -> Lease {
-        let span_without_delay = SPAN_WITHOUT_DELAY;
-        let span = lease_span(ttl, lock_delay, span_without_delay);
+        let fallback_span = SPAN_WITHOUT_DELAY;
+        let span = lease_span(ttl, lock_delay, fallback_span);
         let next_renewal_at = now + span / RENEWALS;
         Lease {
             ttl,
             span,
-            span_without_delay,
+            fallback_span,
             confirmed_at: now,
             next_renewal_at,
             was_over: false,
         }
     }
 
-    /// Starts a lease for a session whose lock-delay is not known yet. The lease is the period
-    /// after each successful renewal in which this client assumes that the session is alive.
+    /// Starts a lease for a session that was created elsewhere, and that this client only keeps
+    /// alive. The default lock-delay is assumed until the first renewal reports the real one.
     ///
-    /// That period is normally a little shorter than the lock-delay, because nobody else can take
-    /// the session's locks during that time. So we assume the default lock-delay until the first
-    /// renewal reports the real one. If the session has no lock-delay, no period is completely
-    /// safe, and we settle for the session's TTL.
+    /// If the session has no lock-delay, no period is completely safe, and the lease lasts for the
+    /// session's TTL. The shorter `SPAN_WITHOUT_DELAY` is meant for this client's own locks.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
-        let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
+        let fallback_span = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
             next_renewal_at: now,
-            span_without_delay,
+            fallback_span,
             ..Lease::new(now, ttl, LOCK_DELAY_DEFAULT)
         }
     }
@@ -89,7 +113,7 @@ impl Lease {
     /// until that delay has passed.
     pub(crate) fn renewed(&mut self, now: Duration, sent_at: Duration, lock_delay: Duration) {
         self.confirmed(now, sent_at);
-        self.span = lease_span(self.ttl, lock_delay, self.span_without_delay);
+        self.span = lease_span(self.ttl, lock_delay, self.fallback_span);
         self.next_renewal_at = self.next_renewal_at.min(sent_at + self.span / RENEWALS);
     }
 
@@ -111,12 +135,12 @@ impl Lease {
 ///
 /// Even if the session is invalidated right after the renewal, nobody else can acquire its locks
 /// during the lock-delay. So the result is slightly less than the lock-delay. If the lock-delay is
-/// negligible, no period is completely safe, and we use `without_delay`, a compromise that the
+/// negligible, no period is completely safe, and we use `fallback_span`, a compromise that the
 /// caller has chosen.
-fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
+fn lease_span(ttl: Duration, lock_delay: Duration, fallback_span: Duration) -> Duration {
     let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
     let safe_span = if lock_delay < LOCK_DELAY_MIN {
-        without_delay
+        fallback_span
     } else {
         // Report the session as lost a tenth of the lock-delay early. That gives the program time
         // to stop its work before another one can acquire its locks.
@@ -128,31 +152,6 @@ fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> D
         safe_span.min(ttl)
     }
 }
-
-/// After a successful renewal of a session, this client assumes for a limited time that the session
-/// is alive. It sends this many renewals during that time, so that a lost request does not make it
-/// give up the session.
-pub(crate) const RENEWALS: u32 = 3;
-pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
-/// A lock-delay below this value is treated as no delay. Programs set a tiny value when they want
-/// to disable the delay.
-///
-/// A session can be invalidated at any moment, and only the lock-delay then keeps others from
-/// taking its locks. To notice that in time, this client renews the session several times per
-/// lock-delay. With a tiny lock-delay, it would flood the agent with renewals.
-const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
-/// The servers limit every lock-delay to this value.
-const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// If this client's own lock has a session without a lock-delay, the program may assume that it
-/// still holds the lock for this long after each successful renewal.
-///
-/// Without a lock-delay, another program can take the lock as soon as the session is invalidated,
-/// so some risk always remains. This value protects against one cause of invalidation: a failure of
-/// the agent through which the session is renewed. The renewals stop at once, but gossip needs two
-/// seconds to detect the failure. By then, the program already regards its lock as lost.
-const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
-/// How soon a failed renewal is sent again.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -110,6 +110,9 @@ struct UsableCas {
     intermediates: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     /// Why a CA was left out. Only a CA that has issued one of the presented certificates counts.
+    ///
+    /// If there are several, the last intermediate's error is kept. A root's is used only if no
+    /// intermediate has one, because it is just `ChainError::Constraints`.
     exclusion_reason: Option<Error>,
 }
 
@@ -274,7 +277,9 @@ fn apply_root_constraints(
 struct Copies<'a> {
     /// Pairs of the signed portion of a certificate's copy, and the signed portion of its original.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
-    /// Set when a signature is checked against an RSA key that is too short, to explain the error.
+    /// Set when a signature is checked against an RSA key that is too short. The signature
+    /// algorithm itself rejects that key, but reports only an invalid signature. `verify` reads
+    /// this flag to report the real reason.
     has_weak_key: AtomicBool,
 }
 

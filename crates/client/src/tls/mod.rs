@@ -84,7 +84,8 @@ impl TlsError {
 /// The root certificates and the client certificate, as loaded from [`TlsFiles`].
 #[derive(Debug, Default)]
 pub struct Credentials {
-    /// `None` means that the system's root certificates are trusted.
+    /// `None` means that the system's root certificates are trusted. An empty store means that a CA
+    /// is configured but has supplied no certificate, so that no server is trusted.
     roots: Option<RootCertStore>,
     identity: Option<Identity>,
 }
@@ -200,8 +201,7 @@ impl Credentials {
     ) {
         let provider = builder.crypto_provider().clone();
         // Configured roots get our own verifier. Unlike webpki, it accepts a self-signed server
-        // certificate that is itself a root, and tolerates the quirks of private CAs. An empty set
-        // of roots has no such verifier, so the code below trusts no server.
+        // certificate that is itself a root, and tolerates the quirks of private CAs.
         if let Some(configured_roots) = &self.roots
             && let Some(verifier) = named_server::verifier(configured_roots, provider)
         {
@@ -210,6 +210,8 @@ impl Credentials {
                 .with_custom_certificate_verifier(verifier);
             return (builder, None);
         }
+        // Two cases remain, and rustls's usual verifier handles both: the system's roots, and an
+        // empty set of configured roots, which trusts no server.
         match self.trusted_roots() {
             Ok(roots) => (builder.with_root_certificates(roots), None),
             Err(error) => (
@@ -273,12 +275,13 @@ fn handshake_failure(error: std::io::Error) -> Cause {
 /// system supplies any.
 pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, TlsError> {
     let credentials = Credentials::load(files)?;
-    let trusts_nobody = credentials
+    // A configured CA without certificates would make every handshake fail, so report it here.
+    let has_empty_ca = credentials
         .roots
         .as_ref()
         .is_some_and(RootCertStore::is_empty);
     if verify
-        && trusts_nobody
+        && has_empty_ca
         && let Some(directory) = &files.ca_path
     {
         return Err(TlsError::new(
@@ -300,6 +303,7 @@ fn configured_roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError>
     if files.ca_file.is_none() && files.ca_path.is_none() {
         return Ok(None);
     }
+    // `roots` returns `None` for an empty directory, which must not select the system's roots.
     Ok(Some(roots(files)?.unwrap_or_else(RootCertStore::empty)))
 }
 

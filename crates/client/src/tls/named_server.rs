@@ -55,20 +55,19 @@ impl ConfiguredRootsVerifier {
 impl ServerCertVerifier for ConfiguredRootsVerifier {
     fn verify_server_cert(
         &self,
-        certificate: &CertificateDer<'_>,
+        original: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         // Try webpki's usual verification first. webpki cannot parse some certificates, such as
-        // those of X.509 version 1, so give it a copy that `readable` has rewritten. If the rewrite
-        // has broken the signature, this attempt fails, and the fallback further down decides
-        // instead.
-        let rewritten = readable(certificate);
+        // those of X.509 version 1, so it gets a rewritten copy. If the rewrite has broken the
+        // signature, this attempt fails, and the fallback below decides instead.
+        let parsable = readable(original);
         let standard_result =
             self.standard
-                .verify_server_cert(&rewritten, intermediates, server, ocsp, now);
+                .verify_server_cert(&parsable, intermediates, server, ocsp, now);
         let Err(Error::InvalidCertificate(refusal)) = &standard_result else {
             return standard_result;
         };
@@ -79,14 +78,12 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
         // If the certificate is itself one of the configured roots, only its name remains to be
         // checked. Otherwise use `chain::verify`. That function tolerates the quirks of private
         // CAs, but makes all of webpki's other checks, so a bad certificate still fails.
-        if may_be_root(refusal) && self.is_configured_root(&rewritten) {
-            verify_name_of_root(&rewritten, server)?;
+        if may_be_root(refusal) && self.is_configured_root(&parsable) {
+            verify_name_of_root(&parsable, server)?;
         } else {
-            // Verify the chain with `certificate`, exactly as the server sent it. `rewritten` is a
-            // copy that we may have modified so that webpki can parse it, and the CA's signature
-            // does not match the modified bytes.
-            chain::verify(certificate, intermediates, &self.roots, Role::Server, now)?;
-            verify_server_name(&ParsedCertificate::try_from(&rewritten)?, server)?;
+            // Only the chain needs the original bytes, because the CA has signed those.
+            chain::verify(original, intermediates, &self.roots, Role::Server, now)?;
+            verify_server_name(&ParsedCertificate::try_from(&parsable)?, server)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -116,9 +113,8 @@ impl ServerCertVerifier for ConfiguredRootsVerifier {
     }
 }
 
-/// A user can trust a self-signed server certificate by configuring that very certificate as a
-/// root. webpki may still reject it, for example because it is marked as a CA. This function
-/// returns true if `refusal`, the error from webpki, is one that we ignore for such a certificate.
+/// Returns true if `refusal`, the error from webpki, is ignored for a server whose self-signed
+/// certificate the user has configured as a root.
 ///
 /// An expired certificate is never accepted this way. webpki checks the validity period first, so
 /// it would report the expiry instead of any error that is listed below.
@@ -126,6 +122,7 @@ fn may_be_root(refusal: &CertificateError) -> bool {
     matches!(
         refusal,
         CertificateError::UnknownIssuer
+            // `readable` may have rewritten the certificate, which breaks its own signature.
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             // webpki reports `Other` if, among other things, a server's certificate is marked as a

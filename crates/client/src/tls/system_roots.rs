@@ -32,8 +32,9 @@ const KEYCHAIN_AGE_MAX: Duration = Duration::from_secs(60);
 /// Loads the system's root certificates. The result is empty if the system has none.
 ///
 /// The roots come from the first of these sources that exists:
-/// 1. The bundle file that `find_bundle` finds.
-/// 2. The macOS keychain. It is skipped if `SSL_CERT_FILE` or `SSL_CERT_DIR` is set.
+/// 1. The bundle file that `SSL_CERT_FILE` names, or else the distribution's bundle.
+/// 2. The platform's native store, which on macOS is the keychain. It is skipped if it has no
+///    roots, or if `SSL_CERT_FILE` or `SSL_CERT_DIR` is set.
 /// 3. The file `BSD_BUNDLE`.
 /// 4. The usual certificate directories.
 ///
@@ -44,12 +45,7 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let is_overridden =
         env::var_os(FILE_VARIABLE).is_some() || env::var_os(DIRECTORIES_VARIABLE).is_some();
     if bundle.is_none() && !is_overridden {
-        // We have found no bundle file, which is normal on macOS, where the roots are in the
-        // keychain. There is no need to test for macOS first: `read_keychain` uses
-        // rustls-native-certs, which on other systems searches the usual certificate locations.
-        static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache::EMPTY);
-        let mut cache = KEYCHAIN.lock().unwrap_or_else(PoisonError::into_inner);
-        let roots = cache.roots(since_boot(), read_keychain);
+        let roots = cached_native_roots();
         if !roots.is_empty() {
             return Ok(roots);
         }
@@ -64,9 +60,16 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
     load_from(bundle.as_deref(), &directories)
 }
 
-/// Reads the roots from the macOS keychain. Unlike `BSD_BUNDLE`, the keychain includes the roots
-/// that a company or the user has added, and omits those that they distrust.
-fn read_keychain() -> RootCertStore {
+fn cached_native_roots() -> RootCertStore {
+    static CACHE: Mutex<RootCache> = Mutex::new(RootCache::EMPTY);
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    cache.roots(since_boot(), read_native_roots)
+}
+
+/// Reads the roots from the macOS keychain, or on other systems from the locations that
+/// rustls-native-certs knows. Unlike `BSD_BUNDLE`, the keychain includes the roots that a company
+/// or the user has added, and omits those that they distrust.
+fn read_native_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(load_native_certs().certs);
     roots

@@ -39,13 +39,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let datacenter = members
         .first()
         .and_then(|member| member["Tags"]["dc"].as_str());
-    let accessor = find_node_token(&tokens, node, datacenter);
+    let token_accessor = find_node_token(&tokens, node, datacenter);
     let live_member = members
         .iter()
         .find(|member| is_same_name(&member["Name"], node) && member["Status"] == STATUS_ALIVE);
     let is_working = live_member.is_some_and(|member| has_registered_itself(member, &catalog));
     let is_blocked = live_member.is_some_and(|member| is_blocked_by_old_id(member, node, &catalog));
-    if accessor.is_none() && !is_blocked {
+    let has_leftover = token_accessor.is_some() || is_blocked;
+    if !has_leftover {
         return Err(Failure::text(format!(
             "{FAILURE}: no client agent from setup has a token for {node:?}"
         )));
@@ -56,26 +57,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
 
+    // The node's token is deleted last, so that this command can be repeated if it fails halfway.
+    // Deleting a token needs `acl:write`, so check for that permission before changing anything.
+    require_acl_write(console, &client)?;
     let send = |method, route, path_suffix, body| {
         console.wait(
             async { raw::send(&client, method, route, path_suffix, &body).await },
             FAILURE,
         )
     };
-    // The node's token is deleted last, so that this command can be repeated if it fails halfway.
-    // Deleting a token needs `acl:write`, so check for that permission before changing anything.
-    let permission = json!([{ "Resource": "acl", "Access": "write" }]);
-    let verdicts = send("POST", "/v1/internal/acl/authorize", "", permission)?;
-    let may_write_acl = verdicts[0]["Allow"] == true;
-    if !may_write_acl {
-        return Err(Failure::text(format!(
-            "{FAILURE}: the token lacks permission 'acl:write'"
-        )));
-    }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
-    // We have just removed the old node from the catalog, so that a reinstalled machine can take
-    // its name. That machine's agent may already be in the gossip pool, without having been able to
-    // register itself. In that case, register its node right away. The leader would take up to a
+    // The reinstalled machine's agent may already be in the gossip pool, without having been able
+    // to register itself. Register its node right away, because the leader would take up to a
     // minute to do so.
     if let Some(member) = live_member
         && !is_working
@@ -84,10 +77,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let registration = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", registration)?;
     }
-    if let Some(accessor) = &accessor {
+    if let Some(accessor) = &token_accessor {
         send("DELETE", "/v1/acl/token/", accessor, Value::Null)?;
     }
     console.line(&format!("The next agent named {node} gets a new token"));
+    Ok(())
+}
+
+fn require_acl_write(console: &Console, client: &Client) -> Result<(), Failure> {
+    let permission = json!([{ "Resource": "acl", "Access": "write" }]);
+    let route = "/v1/internal/acl/authorize";
+    let verdicts = console.wait(
+        async { raw::send(client, "POST", route, "", &permission).await },
+        FAILURE,
+    )?;
+    let may_write_acl = verdicts[0]["Allow"] == true;
+    if !may_write_acl {
+        return Err(Failure::text(format!(
+            "{FAILURE}: the token lacks permission 'acl:write'"
+        )));
+    }
     Ok(())
 }
 
@@ -138,11 +147,11 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
         .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
 }
 
-/// Returns true if the gossip member cannot register as `node`, because the catalog still has an
-/// old node of that name. This happens after a machine is reinstalled.
+/// Returns true if the gossip member cannot register as `node`, because the catalog has a node of
+/// that name with another id. This happens after a machine is reinstalled.
 ///
-/// We recognize the old node by two signs. Its node id differs from the member's, and it lacks the
-/// metadata that an agent writes when it registers itself.
+/// Only a node without metadata counts. An agent writes the metadata when it registers itself, so a
+/// node that has some belongs to an agent that had a valid token.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

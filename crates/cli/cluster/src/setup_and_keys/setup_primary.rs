@@ -3,6 +3,9 @@
 //! Each run of `setup` writes one datacenter's files to its `-out` directory, together with a
 //! `ClusterPlan` that records its settings and secrets. `-primary` names the `-out` directory of
 //! the primary datacenter.
+//!
+//! In a secondary datacenter's plan, the field `primary` holds the name and the servers of the
+//! primary datacenter. In the primary's own plan, that field is `None`.
 
 use tribune_cli_base::{Failure, Parsed};
 use uuid::Uuid;
@@ -79,7 +82,7 @@ impl Primary {
         {
             return Err(self.refusal(&format!("already has the server {server}")));
         }
-        let primary = Some(self.for_secondary(Uuid::new_v4())?);
+        let link_to_primary = self.for_secondary(Uuid::new_v4())?;
         let may_create_ca = false;
         let ca = authority(&self.folder, may_create_ca)?;
         out.write(CA_CERTIFICATE, &ca.certificate)?;
@@ -90,14 +93,15 @@ impl Primary {
             datacenter,
             servers,
             recovery_token,
-            primary,
+            primary: Some(link_to_primary),
             ..self.plan
         })
     }
 
     /// Returns what a secondary datacenter needs to know about this primary.
     fn for_secondary(&self, replication_token: Uuid) -> Result<PrimaryPlan, Failure> {
-        if self.plan.primary.is_some() {
+        let is_secondary = self.plan.primary.is_some();
+        if is_secondary {
             return Err(self.refusal(
                 "is the directory of a secondary datacenter. If that has become the primary, first \
                  run setup with it as both -out and -primary",
@@ -117,11 +121,8 @@ impl Primary {
     }
 }
 
-/// In a secondary datacenter, `plan.primary` stores the name and the servers of the primary
-/// datacenter. This function brings that field up to date. It reads the current values from the
-/// directory that `setup` has written for the primary datacenter, which the operator passes with
-/// `-primary`. If `is_first_run` is true, `plan` was just created from that directory, so it is
-/// left as it is.
+/// Brings `plan.primary` up to date from the directory that `-primary` names. If `is_first_run` is
+/// true, `plan` was just created from that directory, so it is left as it is.
 ///
 /// Returns the manual steps that remain for the operator, such as creating a replication token in
 /// the primary datacenter. Returns `None` if `-primary` is not given, or if the primary and its
@@ -145,9 +146,7 @@ pub(super) fn update(
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let old_token = plan.primary.as_ref().map(|old| old.replication_token);
-    // The flag `-primary` names the directory to which `setup` wrote the files of the primary
-    // datacenter. If those are this datacenter's own files, the user is telling us that this
-    // datacenter has become the primary. That is recorded by setting `plan.primary` to `None`.
+    // If `-primary` names this datacenter's own directory, this datacenter has become the primary.
     let new_primary = if primary.plan.datacenter == plan.datacenter {
         None
     } else {
@@ -179,16 +178,7 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
         && change.has_new_token
     {
         if change.has_old_servers {
-            text += &format!(
-                "Also add this to them:\n  acl {{ enable_token_replication = true tokens {{ \
-                 replication = \"{}\" }} }}\n",
-                primary.replication_token
-            );
-            text += &format!(
-                "New client agents now get local tokens. For DNS to reach other datacenters, add \
-                 this to clients/agent.hcl:\n  acl {{ tokens {{ dns = \"{}\" }} }}\n",
-                plan.dns_token
-            );
+            text += &replication_advice(primary.replication_token, plan);
         }
         text += &format!(
             "\nThe servers copy all tokens from {primary_name}. Create their token there, with \
@@ -198,4 +188,16 @@ pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryCh
         );
     }
     text
+}
+
+/// Tells the operator which tokens to add to the existing configuration files of a datacenter that
+/// has become a secondary.
+fn replication_advice(replication_token: Uuid, plan: &ClusterPlan) -> String {
+    format!(
+        "Also add this to them:\n  acl {{ enable_token_replication = true tokens {{ \
+         replication = \"{replication_token}\" }} }}\n\
+         New client agents now get local tokens. For DNS to reach other datacenters, add \
+         this to clients/agent.hcl:\n  acl {{ tokens {{ dns = \"{}\" }} }}\n",
+        plan.dns_token
+    )
 }

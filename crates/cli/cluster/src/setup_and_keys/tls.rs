@@ -143,6 +143,12 @@ pub(super) const CA_NAME: &str = "Tribune Agent CA";
 const CA_DAYS_DEFAULT: u64 = 1825;
 const CERTIFICATE_DAYS_DEFAULT: u64 = 365;
 
+/// The longest DNS name that a flag may give. It is below the 253 bytes that DNS allows, which
+/// leaves room for the parts that are added to it, such as `server.dc1.`.
+const NAME_BYTES_MAX: usize = 200;
+/// DNS limits each dot-separated part of a name to this length.
+const LABEL_BYTES_MAX: usize = 63;
+
 const SERVER_WARNING: &str = "\
 ==> WARNING: Server Certificates grants authority to become a
     server and access all state in the cluster including root keys
@@ -299,6 +305,8 @@ pub(super) fn plain_name<'a>(
     default: &'a str,
 ) -> Result<&'a str, Failure> {
     let name = flags.text_or(flag, default).trim_end_matches('.');
+    // The default is exempt from the check, because an optional flag such as `-node` defaults to an
+    // empty name.
     if is_dns_name(name) || name == default {
         return Ok(name);
     }
@@ -309,10 +317,10 @@ pub(super) fn plain_name<'a>(
 
 pub(super) fn is_dns_name(name: &str) -> bool {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
-    name.len() <= 200
-        && name
-            .split('.')
-            .all(|label| (1..=63).contains(&label.len()) && label.chars().all(is_plain))
+    name.len() <= NAME_BYTES_MAX
+        && name.split('.').all(|label| {
+            (1..=LABEL_BYTES_MAX).contains(&label.len()) && label.chars().all(is_plain)
+        })
 }
 
 pub(super) fn failed(error: impl ToString) -> Failure {
@@ -384,6 +392,8 @@ fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure
 
 /// Writes a certificate and its key. If either cannot be written, both files are deleted.
 fn write_pair(pair: &PemPair, certificate_path: &Path, key_path: &Path) -> io::Result<()> {
+    // `private_file` fails if the file exists. The file that it creates is deleted again when it is
+    // dropped, unless `keep` is called.
     let mut certificate = private_file(certificate_path)?;
     let mut key = private_file(key_path)?;
     certificate

@@ -70,19 +70,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let client = console.client(flags)?;
     let has_warned_of_origin = super::origin::check(console, flags, &client, &mut file)?;
-    let mut params = Vec::new();
-    let route = match prefix {
-        Some(prefix) => {
-            params.push(("prefix", prefix));
-            "/v1/snapshot/keys"
-        }
-        None if only_acl => "/v1/snapshot/acl",
-        None => "/v1/snapshot",
-    };
-    let is_save_disabled = flags.text("save").is_some() && !flags.bool("save");
-    if is_save_disabled && prefix.is_none() {
-        params.push(("save", "false"));
-    }
+    let (route, params) = route_and_params(flags, prefix, only_acl);
     let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
     let report = runtime()?.block_on(with_progress(console, restore));
     // Clear the line that showed the progress.
@@ -112,6 +100,30 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&format!("Warning: {STANDBY_WARNING}"));
     }
     Ok(())
+}
+
+/// Returns the HTTP route and the query parameters that restore the selected part of a snapshot.
+fn route_and_params<'a>(
+    flags: &Parsed,
+    prefix: Option<&'a str>,
+    only_acl: bool,
+) -> (&'static str, Vec<(&'static str, &'a str)>) {
+    if let Some(prefix) = prefix {
+        // A server saves no backup before it restores only keys, so `-save` does not apply.
+        return ("/v1/snapshot/keys", vec![("prefix", prefix)]);
+    }
+    let route = if only_acl {
+        "/v1/snapshot/acl"
+    } else {
+        "/v1/snapshot"
+    };
+    // `-save` is true by default, but `flags.bool` is false for a flag that is absent.
+    let is_save_given = flags.text("save").is_some();
+    if is_save_given && !flags.bool("save") {
+        (route, vec![("save", "false")])
+    } else {
+        (route, Vec::new())
+    }
 }
 
 /// Prints what was restored, and what was left as it is.

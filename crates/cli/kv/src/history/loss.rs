@@ -91,6 +91,7 @@ pub(crate) fn of_new_limits(
         .collect();
     let exempt_bytes: u64 = prefix_rules.iter().map(|rule| rule.used_bytes).sum();
     let is_stricter = changes_max.is_some() || age_max.is_some();
+    // `current.used_bytes` is the size of the whole history, including the exempt prefixes.
     let has_affected_versions = current.used_bytes > exempt_bytes;
     if !is_stricter || !has_affected_versions {
         return None;
@@ -130,14 +131,19 @@ fn search_history(
         let is_too_old = oldest_kept.is_some_and(|oldest| Duration::from_millis(time_ms) < oldest);
         is_too_many || is_too_old
     };
-    let found = has_version(|before| read_page(requests, before), would_be_deleted);
+    let Some(is_found) = has_version(|before| read_page(requests, before), would_be_deleted) else {
+        return Some(Loss::Possible);
+    };
+    if is_found {
+        return Some(Loss::Certain);
+    }
+    // Finding nothing is trustworthy only if the search saw at least one version. Without an ACL
+    // token, the servers may hide the keys without saying so.
     let has_seen_versions = !changes_by_key.is_empty();
-    match found {
-        Some(true) => Some(Loss::Certain),
-        // Finding nothing is trustworthy only if the search saw at least one version. Without an
-        // ACL token, the servers may hide the keys without saying so.
-        Some(false) if has_seen_versions => None,
-        _ => Some(Loss::Possible),
+    if has_seen_versions {
+        None
+    } else {
+        Some(Loss::Possible)
     }
 }
 
@@ -151,7 +157,8 @@ fn has_version(
     read_page: impl Fn(u64) -> Option<Page>,
     mut matches: impl FnMut(KeyVersion) -> bool,
 ) -> Option<bool> {
-    // The history is read in pages, newest first. Each page has the versions below this index.
+    // The history is read in pages, newest first. The next page has the versions whose index is
+    // below `before`, so a page starts at `before - 1`.
     let mut before = u64::MAX;
     let mut may_have_skipped = false;
     loop {
@@ -164,10 +171,8 @@ fn has_version(
             if versions.into_iter().any(&mut matches) {
                 return Some(true);
             }
-            if is_filtered_by_acl || may_have_skipped {
-                return None;
-            }
-            return Some(false);
+            let has_seen_all = !is_filtered_by_acl && !may_have_skipped;
+            return has_seen_all.then_some(false);
         }
         let newest_index = versions.first()?.index;
         let oldest_index = versions.last()?.index;

@@ -26,17 +26,15 @@ use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 /// one lock-delay of its last renewal. So this value equals the default lock-delay.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// If a lock's key is deleted, the holder loses the lock, but may still be running the program that
-/// the lock protected. A waiting process remembers the holder's session from its last read of the
-/// key. Before it starts its own program, it waits up to `EVICTION_WAIT_MAX` for that session to
-/// end. This is the interval at which it polls the session.
+/// How often a new holder of the lock checks whether the session of an evicted holder has ended.
 ///
-/// A holder also deletes the key when it releases the lock normally. The interval is short so that
-/// the wait does not slow down those ordinary handovers.
+/// A holder also deletes the key after it has released the lock normally. If the contender has
+/// missed that release, it takes the holder to be evicted. The interval is short so that the wait
+/// does not slow down those ordinary handovers.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The index to pass to a blocking query in order to get the current state without waiting.
-const NO_INDEX: u64 = 0;
+const READ_AT_ONCE: u64 = 0;
 
 /// The state of the key `.lock`, as one read has returned it.
 struct Sighting {
@@ -79,13 +77,13 @@ impl EvictedHolders {
     /// Errors are ignored here. The caller tries to acquire the lock concurrently, and those
     /// requests report any errors.
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
-        let mut index = NO_INDEX;
+        let mut index = READ_AT_ONCE;
         loop {
             // If the read fails, we do not know the key's current state. Reset the index, so that
             // the next read fetches that state instead of waiting for a change.
-            index = self.read(request, index).await.unwrap_or(NO_INDEX);
+            index = self.read(request, index).await.unwrap_or(READ_AT_ONCE);
             let key_exists = self.last_sighting.is_some();
-            let can_block = index != NO_INDEX && key_exists;
+            let can_block = index != READ_AT_ONCE && key_exists;
             if !can_block {
                 // The lock's key does not exist, or reading it has failed. The next read of the key
                 // might then not block: a blocking query for a missing key may return after every
@@ -95,23 +93,19 @@ impl EvictedHolders {
         }
     }
 
-    /// Call this after acquiring the lock, and before starting the program that the lock protects.
+    /// Waits until the evicted holders have stopped their programs. Call this after acquiring the
+    /// lock, and before starting the program that the lock protects.
     ///
-    /// If the lock's key was deleted while we waited, the previous holders may still be running
-    /// their own programs. This waits until their sessions have ended, which we take as a sign that
-    /// their programs have stopped. It waits at most `EVICTION_WAIT_MAX` for each.
+    /// A holder's program counts as stopped once its session has ended, or after
+    /// `EVICTION_WAIT_MAX`.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // If the lock's key is deleted, the sessions that hold the lock lose it, but their
-            // programs may still be running. We must not start our program until those have
-            // stopped.
-            //
             // The key may have been deleted after we last read it. We would not have noticed,
             // because acquiring a lock creates its key if it is missing. So read the key once more.
             // If its create index has changed, `read` adds the previous holders to the sessions
             // that we wait for below.
             while self
-                .read(request, NO_INDEX)
+                .read(request, READ_AT_ONCE)
                 .await
                 .is_err_and(|error| error.is_transient())
             {

@@ -167,6 +167,9 @@ fn parse_holders_max(text: &str) -> Result<usize, Failure> {
 }
 
 /// Acquires the lock, runs the program that `words` name, and releases the lock.
+///
+/// The first of these decides how the command exits: a Ctrl-C that has ended the program, a lost
+/// lock or a failed release, and the program's own result.
 async fn hold_and_run(
     console: &mut Console,
     flags: &Parsed,
@@ -192,7 +195,8 @@ async fn hold_and_run(
     let kill_deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
     // This process may have been suspended since it got the lock. Do not start the program if the
     // lock may have expired in the meantime.
-    let (end, interrupt) = if since_boot() >= holding.lease_end() {
+    let may_have_expired = since_boot() >= holding.lease_end();
+    let (end, interrupt) = if may_have_expired {
         (ProgramEnd::LockLost, None)
     } else {
         match child::start(console, flags, words, kill_deadline()) {
@@ -221,12 +225,15 @@ async fn hold_and_run(
         // group too, so that a script that runs this command also stops. This call does not return.
         interrupt.pass_on();
     }
-    let has_failed = end != ProgramEnd::Succeeded && flags.bool("child-exit-code");
-    if has_failed {
-        Err(Failure::code(EXIT_CHILD_FAILED))
-    } else {
-        Ok(())
+    exit_result(flags, &end)
+}
+
+/// Fails if the program has not succeeded and `-child-exit-code` is given.
+fn exit_result(flags: &Parsed, end: &ProgramEnd) -> Result<(), Failure> {
+    if *end != ProgramEnd::Succeeded && flags.bool("child-exit-code") {
+        return Err(Failure::code(EXIT_CHILD_FAILED));
     }
+    Ok(())
 }
 
 /// Names the lock or the semaphore for the output of `-verbose`.
@@ -274,19 +281,15 @@ impl LockRequest {
         let Some(holding) = holding else {
             return Ok(None);
         };
-        let may_start = tokio::select! {
+        let given_up = tokio::select! {
             biased;
-            _ = signals.next() => Ok(false),
-            () = evicted.stopped(self) => Ok(true),
+            _ = signals.next() => Ok(None),
+            () = evicted.stopped(self) => return Ok(Some(holding)),
             () = holding.lost(self) => Err(Error::Invalid(LOST_BEFORE_START.to_owned())),
         };
-        if matches!(may_start, Ok(true)) {
-            return Ok(Some(holding));
-        }
         // If the release fails, the lock is freed when the session expires.
         let _ = self.release(holding).await;
-        may_start?;
-        Ok(None)
+        given_up
     }
 
     /// Waits until this process holds the lock. Returns `None` after a signal or the timeout.

@@ -36,10 +36,10 @@ const DEADLINE_POSITION: usize = 3;
 const LOCK_PROCESS_POSITION: usize = 4;
 const BYSTANDERS_POSITION: usize = 5;
 
-/// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, which is
-/// a tenth of the default lock-delay of 15 s. A holder that cannot reach the servers gives up its
-/// lock after nine tenths of the lock-delay, and another holder may start once the whole delay has
-/// passed.
+/// The time that a program gets to stop after its lock is lost.
+///
+/// It must stay below 1.5 s. With the default lock-delay, a holder that cannot reach the servers
+/// gives up its lock 13.5 s after the last renewal, and another holder may start after 15 s.
 pub(super) const STOP_TIME_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How often the `lock` command and its watchdog process check whether the lock has expired and the
@@ -162,6 +162,8 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
     let mut connection = tokio::net::UnixStream::from_std(connection)?;
     let processes = Processes::of_group(group);
     if let Some(adoption) = &adoption {
+        // This only turns the tracking on. Detached processes are looked up when a signal is sent,
+        // so those that detach later are covered too.
         processes.include_detached(adoption);
     }
     loop {

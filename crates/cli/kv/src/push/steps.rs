@@ -103,9 +103,10 @@ pub(super) fn follow(
                     .into_iter()
                     .find(|rollout| rollout.id == id)
                     .ok_or_else(|| failure("the servers no longer list this staged rollout"))?;
-                for step in steps_shown..rollout.step {
+                // `rollout.step` counts from 1, so it is also the number of steps that have begun.
+                for step_index in steps_shown..rollout.step {
                     clear_progress(console);
-                    console.line(&step_line(&rollout, step));
+                    console.line(&step_line(&rollout, step_index));
                 }
                 steps_shown = rollout.step;
                 last_response_at = Instant::now();
@@ -138,15 +139,15 @@ fn step_count(rollout: &Rollout) -> usize {
 }
 
 /// Formats a line that says which nodes get the new KV values in one step of a staged rollout.
-/// `step` counts from 0.
-fn step_line(rollout: &Rollout, step: usize) -> String {
+fn step_line(rollout: &Rollout, step_index: usize) -> String {
     const NAMES_MAX: usize = 5;
-    let nodes = match rollout.steps.get(step) {
+    let nodes = match rollout.steps.get(step_index) {
         Some(nodes) if nodes.len() <= NAMES_MAX => nodes.join(", "),
         Some(nodes) => count(nodes.len(), "node"),
         None => format!("all nodes and readers, at index {}", rollout.written),
     };
-    format!("Step {} of {}: {nodes}", step + 1, step_count(rollout))
+    let number = step_index + 1;
+    format!("Step {number} of {}: {nodes}", step_count(rollout))
 }
 
 /// Shows on a terminal which nodes have applied the new values. It lists only the nodes that the
@@ -167,6 +168,7 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
         return;
     };
     if !is_written {
+        // A rollout lists the names of its nodes in lower case.
         let selected: SortedSet<_> = rollout.steps.iter().take(rollout.step).flatten().collect();
         applied
             .nodes
@@ -178,6 +180,7 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
         .iter()
         .all(|node| node.state == NodeState::Current)
     {
+        // The hold is the wait before a step's health checks, which `kv push -hold` sets.
         text += ". The health checks come after the hold";
     }
     console.live(&text);
@@ -213,9 +216,11 @@ fn report_success(
     // Given the number of keys in a write, the servers check whether a later write has changed any
     // of them. Zero skips that check. It is not needed, because the servers fail a rollout whose
     // keys are overwritten while it runs.
+    let skip_overwrite_check = 0;
     let written = Some(Written {
         index: rollout.written,
-        keys: 0,
+        keys: skip_overwrite_check,
     });
-    applied::wait(console, requests, &rollout.prefix, written, Duration::ZERO)
+    let no_wait = Duration::ZERO;
+    applied::wait(console, requests, &rollout.prefix, written, no_wait)
 }

@@ -101,7 +101,7 @@ impl Catalog {
         proxies: &[CheckServiceNode],
         service: &str,
     ) -> Result<Vec<String>, StepError> {
-        let mut notes = Vec::new();
+        let mut lines = Vec::new();
         for (name, client) in self.states(proxies) {
             if let Some(why) = client.fault() {
                 return Err(StepError::Broken(format!("the Envoy {name} {why}")));
@@ -109,14 +109,14 @@ impl Catalog {
             let Some(state) = client.state else {
                 continue;
             };
-            let note = format!("{name} {state}");
+            let line = format!("{name} {state}");
             let is_forbidden = state.forbidden.iter().any(|forbidden| forbidden == service);
             if state.outdated.is_some() || is_forbidden {
-                return Err(StepError::Broken(note));
+                return Err(StepError::Broken(line));
             }
-            notes.push(note);
+            lines.push(line);
         }
-        Ok(notes)
+        Ok(lines)
     }
 
     /// Returns the fault of the first Envoy that has rejected its configuration, which would
@@ -130,12 +130,13 @@ impl Catalog {
     /// fault are asked first. An agent that cannot be asked, for example without `agent:read`, is
     /// skipped. Each state comes with the proxy's name for messages, such as `web-proxy on n1`.
     fn states(&self, proxies: &[CheckServiceNode]) -> impl Iterator<Item = (String, XdsClient)> {
-        let has_note = |proxy: &&CheckServiceNode| {
+        // A line that begins with `NOTE_START` in a check's output describes the proxy's state.
+        let reports_state = |proxy: &&CheckServiceNode| {
             let mut lines = proxy.checks.iter().flat_map(|check| check.output.lines());
             lines.any(|line| line.starts_with(NOTE_START))
         };
-        let (noted, others): (Vec<_>, Vec<_>) = proxies.iter().partition(has_note);
-        let asked = noted.into_iter().chain(others).take(PROBES_MAX);
+        let (reporting, others): (Vec<_>, Vec<_>) = proxies.iter().partition(reports_state);
+        let asked = reporting.into_iter().chain(others).take(PROBES_MAX);
         asked.flat_map(move |proxy| {
             let name = format!("{} on {}", proxy.service.id, proxy.node.node);
             let clients = self.xds_clients(proxy).into_iter();
@@ -144,6 +145,9 @@ impl Catalog {
     }
 
     /// Asks a proxy's agent what it knows about the proxy. The list is empty if the request fails.
+    ///
+    /// Despite its name, the route for load balancers also reports on a mesh proxy, which the
+    /// parameter `service-id` selects.
     fn xds_clients(&self, proxy: &CheckServiceNode) -> Vec<XdsClient> {
         let CheckServiceNode { node, service, .. } = proxy;
         let params = [

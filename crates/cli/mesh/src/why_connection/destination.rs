@@ -94,8 +94,9 @@ pub(super) fn find<'a>(
         let choice = choose(catalog, destination, failover)?;
         summaries.push(choice.summary());
         let callee = choice.callee;
-        let service = &callee.target.source.name;
-        notes.append(&mut catalog.check_configuration(&callee.healthy, service)?);
+        notes.append(
+            &mut catalog.check_configuration(&callee.healthy, called_service(callee.target))?,
+        );
         notes.extend(missing_sni(&catalog.entries, &callee));
         callees.push(callee);
     }
@@ -151,7 +152,7 @@ fn choose<'a>(
     }
     let is_redirected = failover
         .first()
-        .is_some_and(|target| target.source.name != destination);
+        .is_some_and(|target| called_service(target) != destination);
     if is_redirected {
         faults.push(format!(
             "a service-router, service-splitter or service-resolver of {destination} sends its \
@@ -183,6 +184,8 @@ fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, 
             catalog, target, &proxies,
         )));
     }
+    // `read_proxies` has read the instances unfiltered, to pair them with their sidecars. A
+    // terminating gateway has no such pairing, so read the instances of the target's subset.
     let behind_gateways = if proxies.iter().any(service_health::is_gateway) {
         read_rows(catalog, "/v1/health/service/", target, &filter)?
     } else {
@@ -234,7 +237,7 @@ fn read_rows(
         ("datacenter", target.source.datacenter.as_str()),
         ("filter", filter),
     ];
-    catalog.agent.get(route, &target.source.name, &params)
+    catalog.agent.get(route, called_service(target), &params)
 }
 
 fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> String {
@@ -259,7 +262,7 @@ fn missing_sni(stored: &EntryTables, callee: &Callee<'_>) -> BTreeSet<String> {
     let entries =
         gateways.filter_map(|gateway| stored.find::<TerminatingGateway>(&gateway.service.service));
     entries
-        .filter_map(|entry| warnings::of_missing_sni_for(&entry, &callee.target.source.name))
+        .filter_map(|entry| warnings::of_missing_sni_for(&entry, called_service(callee.target)))
         .collect()
 }
 
@@ -282,7 +285,9 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     };
     traffic.pairs.iter().any(|pair| {
         pair.failure.is_some()
-            && pair.destination.eq_ignore_ascii_case(&target.source.name)
+            && pair
+                .destination
+                .eq_ignore_ascii_case(called_service(target))
             && pair
                 .datacenter
                 .eq_ignore_ascii_case(&target.source.datacenter)
@@ -333,7 +338,7 @@ pub(super) fn verify(
             Side::Caller => (calling_service, trust_domain.clone()),
             // A target's `server_name` lacks its last part, the mesh's trust domain.
             Side::Callee(target) => (
-                target.source.name.as_str(),
+                called_service(target),
                 format!("{}{trust_domain}", target.server_name),
             ),
         };
@@ -388,7 +393,7 @@ pub(super) fn dead_application(
     };
     let CheckServiceNode { node, service, .. } = callees.iter().find_map(|callee| {
         let mut proxies = callee.healthy.iter().take(PROBES_MAX);
-        proxies.find(|proxy| is_dead(&callee.target.source.name, proxy))
+        proxies.find(|proxy| is_dead(called_service(callee.target), proxy))
     })?;
     Some(format!(
         "{} on {} cannot connect to its application: start it, or fix its port. With a health \
@@ -404,6 +409,11 @@ fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> Stri
         &service.address
     };
     host_and_port(host, service.port)
+}
+
+/// Returns the name of the service whose instances make up `target`.
+fn called_service(target: &Target) -> &str {
+    &target.source.name
 }
 
 pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {

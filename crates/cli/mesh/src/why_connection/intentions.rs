@@ -37,10 +37,11 @@ pub(super) fn decide(
 
 /// Returns a note that names the intention or default policy that allows the call to `callee`.
 fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, StepError> {
-    // Despite its name, `target.source` describes the service that is being called. It says from
-    // which service and datacenter the proxy gets the instances to connect to.
-    let service = &*callee.target.source.name;
-    let datacenter_param = ("datacenter", &*callee.target.source.datacenter);
+    // A target's `source` says where its instances are read from, so it describes the called
+    // service.
+    let called = &callee.target.source;
+    let service = &*called.name;
+    let datacenter_param = ("datacenter", &*called.datacenter);
     let entries = with_intentions(catalog, service, datacenter_param)?;
     // If no intention matches, this check returns the default policy.
     let CheckResponse { allowed } = catalog.get(
@@ -79,11 +80,31 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         )));
     }
     let wildcard_services = [service.to_owned()];
+    // The answer for this call stands in for the default policy. The two can differ only if an
+    // intention has matched, and that intention is in `entries` too.
     let inputs = PlanInputs {
         entries: &entries,
         allows_by_default: allowed,
         ..catalog.inputs(&wildcard_services)
     };
+    require_proxies_accept(callee, inputs, call, &note)?;
+    Ok(match verdict {
+        Verdict::ByRequest => format!(
+            "{note} decides on each request; see `tribune config read \
+             -kind=service-intentions -name={service}`"
+        ),
+        _ => note,
+    })
+}
+
+/// Fails if one of the proxies of `callee` rejects `call`. `note` names the intention or default
+/// policy that allows the call.
+fn require_proxies_accept(
+    callee: &Callee<'_>,
+    inputs: PlanInputs<'_>,
+    call: Call<'_>,
+    note: &str,
+) -> Result<(), StepError> {
     for instance in &callee.healthy {
         // An instance that is not a proxy is a native service, which enforces intentions itself.
         let Ok(proxy) = Registration::try_from(instance.service.clone()) else {
@@ -96,13 +117,7 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
             )));
         }
     }
-    Ok(match verdict {
-        Verdict::ByRequest => format!(
-            "{note} decides on each request; see `tribune config read \
-             -kind=service-intentions -name={service}`"
-        ),
-        _ => note,
-    })
+    Ok(())
 }
 
 /// Returns why a proxy rejects every call from the source although the intentions allow it, or

@@ -114,11 +114,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Checks, one after another, everything that a call between two services depends on, starting with
 /// the caller's upstream. Records each result in `report`.
+///
+/// An error means that the checks stopped early. `Ok` means that they reached the end, which they
+/// can do after one failed step: the source's missing sidecar.
 fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), StepError> {
-    let Some(caller) = source::find(catalog, call).transpose() else {
-        return walk_without_sidecar(catalog, call, report);
+    let upstream_step = match source::find(catalog, call) {
+        Ok(None) => return walk_without_sidecar(catalog, call, report),
+        Ok(Some(passed)) => Ok(passed),
+        Err(error) => Err(error),
     };
-    let caller = report.add("upstream", caller)?;
+    let caller = report.add("upstream", upstream_step)?;
     let path = report.add("chain", caller.way())?;
     walk_destination(catalog, call, &caller.proxies, path, report)
 }
@@ -131,9 +136,10 @@ fn walk_without_sidecar(
     call: Call<'_>,
     report: &mut Report,
 ) -> Result<(), StepError> {
+    let sentence_subject = call.source;
     let why = format!(
         "{}. A load balancer with this mesh_service needs none",
-        no_sidecar(call.source, call.source)
+        no_sidecar(sentence_subject, call.source)
     );
     report.fail("upstream", &why);
     let callers = &[];

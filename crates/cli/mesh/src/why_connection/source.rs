@@ -1,9 +1,10 @@
 //! The first steps of `why connection`, on the side of the source, which is the calling service:
-//! whether its proxies have a route to the destination, and to which instances that route leads.
+//! whether its proxies have a path to the destination, and to which targets that path leads. A
+//! *target* is a service's instances in one datacenter.
 //!
-//! The route, a `CallPath`, is found by computing the proxy's configuration (its plan), as its
-//! agent would. `find` tells apart three kinds of source: one that joins the mesh natively without
-//! a proxy, one with sidecars, and an ingress gateway.
+//! The path, a `CallPath`, is found by computing the proxy's configuration (its plan), as its agent
+//! would. `find` tells apart three kinds of source: one that joins the mesh natively without a
+//! proxy, one with sidecars, and an ingress gateway.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +25,13 @@ use super::{PassedStep, StepError};
 
 /// The calling service, and the path that its calls take.
 pub(super) struct Caller {
-    /// The source's running sidecars.
+    /// The source's running sidecars, whose certificates a later step checks. The list is empty for
+    /// a native service and for an ingress gateway, which have no sidecars.
     pub proxies: Vec<CheckServiceNode>,
     path: CallPath,
 }
 
-/// Finds the source's route to the destination. Returns `None` if the catalog does not show the
+/// Finds the source's path to the destination. Returns `None` if the catalog does not show the
 /// source as a member of the mesh.
 pub(super) fn find(
     catalog: &Catalog,
@@ -103,7 +105,7 @@ fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPa
     path_of_sidecar(inputs, &sidecar, no_node, call.destination)
 }
 
-/// Checks that every sidecar of the source has a route to the destination, and that at least one
+/// Checks that every sidecar of the source has a path to the destination, and that at least one
 /// of them is running.
 fn with_sidecars(
     catalog: &Catalog,
@@ -114,7 +116,7 @@ fn with_sidecars(
         source,
         destination,
     } = call;
-    let path = check_routes(catalog, call, &sidecars)?;
+    let path = check_paths(catalog, call, &sidecars)?;
 
     // A sidecar's alias check fails when its application does, but that application can still call
     // others.
@@ -144,9 +146,9 @@ fn with_sidecars(
     })
 }
 
-/// Checks that each of the source's `sidecars` has a route to the destination. The later steps
-/// examine just one route, so this returns the last one.
-fn check_routes(
+/// Checks that each of the source's `sidecars` has a path to the destination. The later steps
+/// examine just one path, so this returns the last one.
+fn check_paths(
     catalog: &Catalog,
     call: Call<'_>,
     sidecars: &[CheckServiceNode],
@@ -201,7 +203,7 @@ fn path_of_sidecar(
     Err(StepError::Broken(why))
 }
 
-/// Returns the route of an ingress gateway to the destination.
+/// Returns the path of an ingress gateway to the destination.
 fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let Call {
         source,
@@ -289,7 +291,8 @@ impl Caller {
             .map(|target| (&target.server_name, target_name(target)))
             .collect();
         let names: Vec<_> = distinct_targets.into_iter().map(|(_, name)| name).collect();
-        // `choices` has a list of targets for each traffic split.
+        // `choices` has a list of targets for each traffic split. A proxy's plan skips the targets
+        // in peered clusters, so an empty list means that the split leads only to a peer.
         let has_split_without_target = self.path.choices.iter().any(Vec::is_empty);
         if has_split_without_target {
             return Err(StepError::Broken(

@@ -103,9 +103,7 @@ pub(super) enum Halt {
 /// Returns the step to take, given the observed `facts` and the recorded `progress`.
 pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     let is_serving = facts.mode == Mode::Serving;
-    let has_joined = !facts.is_apart;
-    let is_join_expected = !is_serving && progress.may_be_in_pool();
-    if has_joined && !is_join_expected {
+    if has_joined_early(facts, progress) {
         return Step::Halt(Halt::JoinedEarly);
     }
     if is_serving {
@@ -131,6 +129,13 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     } else {
         Step::Withdraw
     }
+}
+
+/// Returns true if Consul's servers are in the gossip pool too early: while Tribune still accepts
+/// writes, or before they have received Tribune's data.
+fn has_joined_early(facts: Facts, progress: Progress) -> bool {
+    let is_join_expected = facts.mode != Mode::Serving && progress.may_be_in_pool();
+    !facts.is_apart && !is_join_expected
 }
 
 /// Returns true if Consul's servers have not joined the gossip pool yet. Writes fail from the
@@ -172,6 +177,8 @@ pub(super) enum Contact {
 /// Whether `migrate back -undo` can hand the datacenter back to Tribune without losing a write that
 /// Consul has accepted.
 pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
+    // If Tribune is serving, it is in charge of the datacenter already, so the undo takes nothing
+    // over from Consul's servers, even if they have joined the pool.
     let is_serving = mode == Mode::Serving;
     match progress {
         Progress::Prepared | Progress::Pausing => true,
@@ -179,13 +186,9 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         Progress::Copied => match contact {
             Contact::Apart => true,
             Contact::Joined => is_serving,
-            // Cancelling the move back to Consul is safe only if Consul has accepted no writes. Its
-            // servers can get writes once they have joined the gossip pool. In this arm they are
-            // unreachable, so we cannot ask them whether they have joined.
-            //
-            // But `migrate back` lets them join only after it has put Tribune into
-            // `Mode::Withdrawn`. If Tribune is in any other mode, we assume that they have not
-            // joined.
+            // Consul's servers are unreachable, so we cannot ask them whether they have joined the
+            // gossip pool and accepted writes. But `migrate back` lets them join only after it has
+            // put Tribune into `Mode::Withdrawn`. In any other mode, we assume that they have not.
             Contact::Silent => mode != Mode::Withdrawn,
         },
         Progress::Undoing => match contact {

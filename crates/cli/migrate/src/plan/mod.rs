@@ -87,6 +87,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let directory = Directory::open(flags)?;
     let runtime = runtime()?;
     // Collect the facts about the running Consul cluster, starting from the agent at `-http-addr`.
+    // `routes.entry` is the client for that agent, and `survey.entry` is what it reports about
+    // itself.
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     show_datacenter(console, &survey);
@@ -100,9 +102,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(old) = &old {
         all_findings.extend(certificates::of_clients(old));
         let security_findings = runtime.block_on(compare_security(&routes, &survey, old));
-        keeps_security = security_findings
-            .iter()
-            .all(|finding| finding.severity != Severity::Change);
+        keeps_security = !security_findings.iter().any(blocks_move);
         all_findings.extend(security_findings);
     }
 
@@ -124,18 +124,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Err(failure) => all_findings.push(Finding::change(failure.text.unwrap_or_default())),
     }
 
+    if new_servers.is_empty() {
+        return conclude(console, &all_findings);
+    }
     // Unless `-force` is given, write no configuration files if their security settings would
     // differ from those of Consul's running servers. Someone might start a server with them by
     // accident.
     let may_write = keeps_security || flags.bool("force");
-    let wants_files = !new_servers.is_empty();
-    if wants_files && !may_write {
+    if !may_write {
         console.line("No files were written, because security settings differ.");
+        return conclude(console, &all_findings);
     }
-    if let Some(old) = old
-        && wants_files
-        && may_write
-    {
+    if let Some(old) = old {
         let layout = Layout {
             servers: &new_servers,
             data_dir: flags.given("data-dir").unwrap_or("/var/lib/tribune"),
@@ -252,20 +252,23 @@ fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
     ));
 }
 
+/// Returns true if `finding` is something that the operator must change before the move.
+fn blocks_move(finding: &Finding) -> bool {
+    finding.severity == Severity::Change
+}
+
 /// Prints the problems and notes that `migrate plan` has collected, and says whether the datacenter
 /// is ready to migrate to Tribune.
 fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
     console.print(&findings::text(all_findings));
-    let has = |severity| {
-        all_findings
-            .iter()
-            .any(|finding| finding.severity == severity)
-    };
-    if has(Severity::Change) {
+    if all_findings.iter().any(blocks_move) {
         console.print("\nThis datacenter cannot move yet.\n");
         return Err(Failure::code(MUST_CHANGE));
     }
-    console.print(if has(Severity::Unchecked) {
+    let has_unchecked = all_findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Unchecked);
+    console.print(if has_unchecked {
         "\nThis datacenter can move once you have checked what this command could not.\n"
     } else {
         "\nThis datacenter can move.\n"

@@ -90,19 +90,12 @@ pub(super) fn files(
         refuse_name_or_address_in_use(survey, name, *ip)?;
 
         let mut settings = server_settings(old, survey, layout, name, *ip);
-        // Give the new server the operator's ACL token, unless the copied configuration already has
-        // it as the initial management token.
-        if let Some(token) = &survey.token
-            && let Some(secret) = layout.token
-            && old
-                .get(MANAGEMENT_KEY)
-                .is_none_or(|configured| configured != secret)
-        {
+        if let Some((accessor, secret)) = token_to_add(old, survey, layout) {
             if uuid::Uuid::try_parse(secret).is_ok() {
                 let file = format!("{name}.token");
                 settings.insert("acl.initial_file", json!(file));
                 settings.insert("paths_relative_to_file", json!(true));
-                let tokens = [NewToken::management(&token.accessor, secret)];
+                let tokens = [NewToken::management(accessor, secret)];
                 let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
                 files.insert(file, content);
             } else {
@@ -114,6 +107,22 @@ pub(super) fn files(
         files.insert(format!("{name}.json"), indented(&nested(settings), "  ")?);
     }
     Ok(files)
+}
+
+/// Returns the accessor id and the secret of the operator's ACL token, if the new servers must be
+/// given that token. They need not if Consul has no access control, or if the copied configuration
+/// already has the token as its initial management token.
+fn token_to_add<'a>(
+    old: &OldConfig,
+    survey: &'a Survey,
+    layout: &Layout<'a>,
+) -> Option<(&'a str, &'a str)> {
+    let accessor = survey.token.as_ref()?.accessor.as_str();
+    let secret = layout.token?;
+    let is_missing = old
+        .get(MANAGEMENT_KEY)
+        .is_none_or(|configured| configured != secret);
+    is_missing.then_some((accessor, secret))
 }
 
 /// Fails if a new server would have the name of a Consul agent, or the address of a Consul server.

@@ -4,6 +4,9 @@
 //! A check reports a problem in one of two ways. An error always ends the command. A `Finding` is
 //! printed, and if its severity is `Change`, it ends the command unless `-force` is given.
 //!
+//! Tribune refuses writes in two modes. In `Mode::Standby`, Consul's agents can still see its
+//! servers. In `Mode::Withdrawn`, in which a move begins, they cannot.
+//!
 //! Invariant: no server is stopped here, and neither cluster's data is replaced.
 
 use bytes::Bytes;
@@ -27,6 +30,9 @@ use crate::{listed, security};
 pub(super) const NOT_IN_POOL: &str = "Tribune sees no running Consul server in its gossip \
     pool. Start its servers with the files from `migrate plan`, while Consul's servers run";
 
+/// Advice for errors which suggest that some of Consul's servers are stopped. An interrupted move
+/// may have stopped them, and its record of progress (the journal) would then be in another
+/// directory.
 pub(super) const NO_JOURNAL: &str = "This directory has no unfinished move. If one was \
     interrupted, name its directory with -dir, or start all of Consul's servers again";
 
@@ -81,10 +87,7 @@ impl Checks<'_> {
         found.extend(self.repeat_plan_checks(&survey, leader).await?);
 
         console.eprint(&findings::text(&found));
-        let must_change = found
-            .iter()
-            .any(|finding| finding.severity == Severity::Change);
-        if must_change && !self.flags.bool("force") {
+        if found.iter().any(blocks_move) && !self.flags.bool("force") {
             return Err(Failure::text(
                 "Nothing was changed. Fix this first, or add -force",
             ));
@@ -194,7 +197,7 @@ impl Checks<'_> {
         let is_stale = true;
         let archive = consul::snapshot(&leader.client, is_stale).await?;
         found.extend(self.check_snapshot(archive, survey).await?);
-        found.retain(|finding| finding.severity == Severity::Change);
+        found.retain(blocks_move);
         Ok(found)
     }
 
@@ -216,6 +219,11 @@ impl Checks<'_> {
         }
         Ok(found)
     }
+}
+
+/// Returns true if `finding` is something that the operator must change before the move.
+fn blocks_move(finding: &Finding) -> bool {
+    finding.severity == Severity::Change
 }
 
 /// Decides what a failed trial restore means for the migration. If the temporary server did not

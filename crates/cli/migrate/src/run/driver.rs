@@ -92,8 +92,9 @@ impl<'a> Driver<'a> {
             "The gap was {}.",
             seconds(since(self.journal.quorum_ms))
         ));
-        // Switching to Tribune has announced the stop of Consul's servers. A later `migrate back`
-        // needs the time of that announcement.
+        // A later `migrate back` needs to know when the stop of Consul's servers was announced to
+        // the agents. The last step, the switch to Tribune, has made that announcement, so record
+        // the current time.
         self.journal.stopped_ms = Some(wall_ms());
         self.set_stage(Stage::Complete)?;
         self.stop_requests.finish(console).await;
@@ -156,6 +157,7 @@ impl<'a> Driver<'a> {
             ..Facts::default()
         };
         let running = facts.with(Liveness::Running);
+        // A server lingers if it has stopped, but the agents have not been told yet.
         facts.lingering = self.unannounced_stops(facts.with(Liveness::Stopped));
         if !running.is_empty() {
             let state = self
@@ -191,7 +193,8 @@ impl<'a> Driver<'a> {
             Step::StopSpare(name) => self.stop(console, &[name]),
             Step::Announce(names) => {
                 // The request that announces stopped servers also sets Tribune's mode. Consul is
-                // still in charge, so keep Tribune withdrawn.
+                // still in charge, so keep `Mode::Withdrawn`, in which Tribune refuses writes and
+                // hides its servers from the agents.
                 self.tribune.set(Mode::Withdrawn, names.clone()).await?;
                 sleep(GOSSIP_TIME).await;
                 self.announced_stops.extend(names);
@@ -283,9 +286,11 @@ impl<'a> Driver<'a> {
 
     /// Records that the snapshot saved from Consul has every write that Consul has acknowledged.
     ///
-    /// Tribune may take over only if both `is_verified` and `is_snapshot_trusted` are set. The
-    /// first is saved to disk. The second is not, because someone could write to Consul between two
-    /// runs of this command. A later run sets it if the operator passes `-trust-snapshot`.
+    /// Tribune may take over only if both of these are set:
+    ///
+    /// - `is_verified`: the snapshot was complete when it was checked. This is saved to disk.
+    /// - `is_snapshot_trusted`: Consul has not run since that check. This holds only for the
+    ///   current run of this command.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {

@@ -55,8 +55,7 @@ impl Leader {
         let info = match self.ask(&name, servers).await {
             Ok(info) => info,
             Err(failure) => {
-                self.name = None;
-                self.client = None;
+                self.switch_to(None);
                 return Err(failure);
             }
         };
@@ -69,8 +68,8 @@ impl Leader {
             && other != name
             && running.contains(&other)
         {
-            self.name = Some(other.clone());
-            self.client = None;
+            // `info` is from a server that no longer leads, so this call has no state to return.
+            self.switch_to(Some(other.clone()));
             return Err(Failure::text(format!("{other} has become the leader")));
         }
         raft_state(&info, servers).ok_or_else(|| {
@@ -78,6 +77,13 @@ impl Leader {
                 "The Raft statistics of {name} have an unknown form"
             ))
         })
+    }
+
+    /// Sets the Consul server to ask next, and drops the client for the previous one. With `None`,
+    /// the next call of `state` searches for a server.
+    fn switch_to(&mut self, name: Option<String>) {
+        self.name = name;
+        self.client = None;
     }
 
     /// Reads `/v1/agent/self` from the Consul server called `name`. This reuses the HTTP client in

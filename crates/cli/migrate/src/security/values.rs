@@ -1,5 +1,10 @@
 //! Converts a server's security settings into one comparable form, whether they come from its HTTP
 //! API or from configuration files. That form is a short text for each setting, such as "not set".
+//!
+//! A `Setting` of the module `table` says where to find a value. Its `keys` are its names in
+//! configuration files, of which the first, `key()`, identifies it. Its `pointers` are its possible
+//! places in the JSON that a running server reports. `needs` points to a value in that JSON which
+//! must be on for the setting to have any effect.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -13,9 +18,11 @@ use tribune_config::display;
 use tribune_config::settings::Settings;
 
 use super::DEFAULT_TOKEN_KEY;
-use super::table::{self, Form, GOSSIP_KEY, Setting};
+use super::table::{self, Form, GOSSIP_KEY as GOSSIP_KEY_POINTER, Setting};
 use crate::consul::{Identity, Stats};
 
+/// The name of the gossip key in configuration files.
+const GOSSIP_KEY_IN_FILES: &str = "encrypt";
 const SET: &str = "set";
 const NOT_SET: &str = "not set";
 
@@ -58,7 +65,7 @@ impl SecuritySettings {
     pub(super) fn of_server(agent: AgentSelf) -> SecuritySettings {
         let version = ConsulVersion::of(&agent.config.version);
         let mut config = Json::Object(agent.debug_config);
-        if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
+        if let Some(key) = config.pointer_mut(GOSSIP_KEY_POINTER) {
             // The agent shows the gossip key as `hidden` even if there is none, so only its
             // statistics say whether gossip is encrypted.
             *key = agent.stats.is_gossip_encrypted().into();
@@ -154,7 +161,7 @@ fn describe_in_files(setting: &Setting, files: &Settings) -> String {
 fn value_in_files(files: &Settings, key: &str) -> Json {
     // Read the gossip key directly. `display::setting` shows every secret as the same placeholder,
     // even one that is not set.
-    if key == "encrypt" {
+    if key == GOSSIP_KEY_IN_FILES {
         return files.get(key);
     }
     display::setting(files, key).unwrap_or_default()

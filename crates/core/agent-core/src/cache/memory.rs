@@ -113,9 +113,11 @@ impl<Task> DnsMemory<Task> {
         follow: impl FnOnce(Duration) -> Task,
     ) {
         // A query that we see for the first time may be a one-off, such as a lookup of a mistyped
-        // name, and is not worth a subscription or a blocking query.
+        // name, and is not worth a subscription or a blocking query. `cache.answers` remembers the
+        // servers' last answers to queries, so it shows whether this query is a repeat.
         let (query, caller) = &key;
-        if cache.answers.find(&encode_query(query, caller)).is_none() {
+        let is_repeated = cache.answers.find(&encode_query(query, caller)).is_some();
+        if !is_repeated {
             return;
         }
         if let Some(topic) = view_topic(cache, query) {
@@ -143,10 +145,12 @@ impl<Task> DnsMemory<Task> {
         self.queries.insert(key, followed);
     }
 
-    /// Stores the result of a blocking query that keeps a cached answer up to date. `permissions`
-    /// are those of the query's token, looked up after the query returned. `answer` is `None` if
-    /// the query failed. Returns the index to block on next, or `None` if the answer is not needed
-    /// any more.
+    /// Stores the result of a blocking query that keeps a cached answer up to date. Returns the
+    /// index to block on next, or `None` if the answer is not needed any more.
+    ///
+    /// `answer` is `None` if the query failed. `is_denied` then tells a server's refusal, which
+    /// clears the cached answer, from an outage. `permissions` are those of the query's token,
+    /// looked up after the query returned.
     pub fn update(
         &mut self,
         cache: &ClientCache,
@@ -159,11 +163,11 @@ impl<Task> DnsMemory<Task> {
         let followed = self.queries.get_mut(key)?;
         // If no server could be reached, keep serving the old answer, provided that the token's
         // permissions are unchanged or `acl.down_policy` is `allow`.
-        let is_unanswered = answer.is_none() && !is_denied;
-        let keeps_old_answer = is_unanswered
-            && cache
-                .permissions
-                .keeps_answer(permissions == followed.permissions);
+        let is_unreachable = answer.is_none() && !is_denied;
+        let keeps_old_answer = is_unreachable && {
+            let has_same_permissions = permissions == followed.permissions;
+            cache.permissions.keeps_answer(has_same_permissions)
+        };
         if !keeps_old_answer {
             // Drop an idle answer only here, and not while it is served during a server outage,
             // when it could not be fetched again.

@@ -154,8 +154,9 @@ impl ClientCache {
             .services(context.now, context.wall_ms, only_token.as_ref());
 
         // Leave out the cached services that are too old to serve. `age` is `None` while a server
-        // streams a service's changes to this agent. The time since the last message from a server
-        // is then used as the age.
+        // streams a service's changes to this agent. This list is for an outage, in which such a
+        // stream may have stalled, so the time since the last message from a server is used as the
+        // age.
         let server_age = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(server_age)));
 
@@ -183,7 +184,9 @@ impl ClientCache {
                 only_token: None,
                 permissions,
             },
-            // Use only the views that a server has already filtered for the caller's token.
+            // Use only the views that a server has already filtered for the caller's token. Those
+            // contain nothing that the caller may not see, so `Permissions::All` just skips a
+            // second filtering.
             _ => ServiceFilter {
                 only_token: Some(caller.digest()),
                 permissions: Permissions::All,

@@ -1,7 +1,11 @@
 //! Alias checks of another service of this agent. A sidecar is of no use while its service is down,
 //! so an alias borrows the health of that service instead of running a probe. Its status is the
 //! worst of that service's checks and the node's, computed again when they change.
-//! The service that an alias check mirrors is called its *target*.
+//!
+//! The service that an alias check mirrors is called its *target*. `aliases.of` pairs each target
+//! with its alias checks. `aliases.due` holds the targets that have changed, and the empty service
+//! id if a check of the node has. `follow` recomputes their alias checks, and stores each result
+//! with `run::follow`.
 //!
 //! Source: Consul 2.1 documentation, "Health checks"; transcripts/agent/alias.txt.
 
@@ -49,15 +53,13 @@ pub(crate) fn follow(state: &mut State) {
                 continue;
             }
             let (status, output) = alias_result(state, &target);
-            // Changing this check changes the health of the service that owns it, and other alias
-            // checks may mirror that service. `run::follow` marks those for recomputation. This
-            // loop visits services in dependency order, so it still reaches them, unless the
-            // aliases form a cycle.
+            // Storing the result can add the service that owns this check to `aliases.due`, because
+            // other alias checks may mirror that service. This loop visits services in dependency
+            // order, so it still reaches them, unless the aliases form a cycle.
             run::follow(state, &id, status, output);
         }
     }
-    // `due` lists the services whose alias checks must be recomputed. Keep only those that the loop
-    // above has deliberately put off. If we also kept the services that changed again during the
+    // Keep only the postponed targets. If we also kept the services that changed again during the
     // loop, alias checks that form a cycle could trigger each other forever.
     state.checks.aliases.due = postponed;
 }
@@ -130,7 +132,7 @@ fn alias_result(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     // Leave out the node's own alias checks. Otherwise a node-level alias check would be an input
     // to its own status, and once critical it would stay critical forever.
     //
-    // `Run::Alias` mirrors a service of this agent, and `Run::Follow` reads from the catalog.
+    // `Run::Alias` is an alias of a service on this agent, and `Run::Follow` one of another node.
     let is_alias = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
     let node_checks = node_check_ids
         .filter_map(find_check)

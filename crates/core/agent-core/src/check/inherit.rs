@@ -24,10 +24,10 @@ use crate::timers::timer_queue::Timer;
 /// delays its writes to the catalog until those checks have run once, because it would otherwise
 /// report them as critical. This is the longest delay. It equals the default timeout of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// After replacing a Consul agent, this agent runs the checks with an unknown status as early as it
-/// can. It still waits until it has been up for this long, because a check may connect to one of
-/// the agent's own ports, which may not be open yet.
-const FIRST_RUN_AT: Duration = INTERVAL_MIN;
+/// A check with an unknown status does not run until the agent has been up for this long, because
+/// it may connect to one of the agent's own ports, which may not be open yet. The agent's clock
+/// counts from its start, so this is also a point in time.
+const UPTIME_MIN: Duration = INTERVAL_MIN;
 
 /// Called when this agent replaces a Consul agent. Collects the checks whose last status Consul's
 /// agent did not save on disk, so that the status can be looked up in the catalog instead.
@@ -39,9 +39,8 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         let needs_lookup = match check.plan.run {
-            // The Consul agent that we replace has not saved the status of these checks on disk, so
-            // we must take it from our first read of the catalog. `Run::Probe` is a check that the
-            // agent runs itself, and `Run::Follow` is an alias check of another node.
+            // `Run::Probe` is a check that the agent runs itself, and `Run::Follow` is an alias
+            // check of another node.
             Run::Probe(_) | Run::Follow(..) => true,
             Run::Ttl(_) => !saved.contains(id),
             Run::Alias(_) | Run::Fixed => false,
@@ -50,9 +49,11 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
             continue;
         }
         unknown.insert(id.clone());
+        // Hold back an early first run. `on_catalog` later brings forward the runs of those checks
+        // that the catalog has no status for.
         let timer = Timer::Run(id.clone());
         if let Some(due) = state.schedule.timers.get(&timer) {
-            state.schedule.timers.set(timer, due.max(FIRST_RUN_AT));
+            state.schedule.timers.set(timer, due.max(UPTIME_MIN));
         }
     }
     state.inheritance = Inheritance::AwaitsCatalog(unknown);
@@ -64,31 +65,43 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     let Inheritance::AwaitsCatalog(unknown) = &mut state.inheritance else {
         return;
     };
-    let mut unknown = std::mem::take(unknown);
-    // This agent has replaced a Consul agent. The checks in `unknown` take over the statuses that
-    // the Consul agent left in the catalog, so that they do not start as critical. Skip those that
-    // have meanwhile been removed or have produced a result of their own.
-    unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
-    retry_remote_aliases(state, &unknown);
+    let mut without_result = std::mem::take(unknown);
+    // Skip the checks that have meanwhile been removed or have produced a result of their own.
+    without_result.retain(|id| state.checks.get(id).is_some_and(lacks_result));
+    retry_remote_aliases(state, &without_result);
 
+    let not_in_catalog = inherit_statuses(state, snapshot, without_result);
+    await_first_results(state, not_in_catalog);
+}
+
+/// Gives each check in `ids` the status that the catalog shows for it. Returns the checks that the
+/// catalog does not show.
+fn inherit_statuses(
+    state: &mut State,
+    snapshot: &CatalogSnapshot,
+    mut ids: SortedSet<CheckId>,
+) -> SortedSet<CheckId> {
     for row in &snapshot.checks {
-        let was_unknown = unknown.remove(&row.id);
-        if was_unknown {
+        let is_wanted = ids.remove(&row.id);
+        if is_wanted {
             run::inherit(state, &row.id, row.status.clone(), row.output.clone());
         }
     }
+    ids
+}
 
-    // `unknown` holds the checks for which we have found no previous status. Writes to the catalog
-    // will wait until those checks have run, so that they are not wrongly reported as critical. Do
-    // not wait for TTL checks, because only an application can report their status.
+/// Runs the checks in `ids` soon, and makes writes to the catalog wait for their results, so that
+/// the checks are not wrongly reported as critical.
+fn await_first_results(state: &mut State, mut ids: SortedSet<CheckId>) {
+    // Do not wait for TTL checks, because only an application can report their status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
-    unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
-    run_soon(state, &unknown);
+    ids.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
+    run_soon(state, &ids);
     state
         .schedule
         .timers
         .set(Timer::FirstResults, state.now + RESULTS_WAIT_MAX);
-    state.inheritance = Inheritance::AwaitsResults(unknown);
+    state.inheritance = Inheritance::AwaitsResults(ids);
 }
 
 /// An alias check can mirror the health of another node, which it reads from the catalog. For each
@@ -105,10 +118,10 @@ fn retry_remote_aliases(state: &mut State, ids: &SortedSet<CheckId>) {
 }
 
 /// Reschedules the checks in `ids` to run as soon as possible. They do not run before the agent has
-/// been up for `FIRST_RUN_AT`, because a check may connect to a port that the agent has yet to
+/// been up for `UPTIME_MIN`, because a check may connect to a port that the agent has yet to
 /// open.
 fn run_soon(state: &mut State, ids: &SortedSet<CheckId>) {
-    let earliest = state.now.max(FIRST_RUN_AT);
+    let earliest = state.now.max(UPTIME_MIN);
     for id in ids {
         let timer = Timer::Run(id.clone());
         let is_scheduled = state.schedule.timers.get(&timer).is_some();

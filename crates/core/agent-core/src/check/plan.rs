@@ -45,9 +45,9 @@ pub(crate) enum Run {
     Probe(ProbePlan),
     /// A client must report the status at least this often.
     Ttl(Duration),
-    /// The status follows the checks of another service on this agent.
+    /// An alias check of a service on this agent. The status follows that service's checks.
     Alias(ServiceId),
-    /// The status follows the checks of another node, which are read from the catalog.
+    /// An alias check of another node. The status follows checks that are read from the catalog.
     Follow(NodeName, ServiceId),
     /// The status never changes.
     #[default]
@@ -155,30 +155,7 @@ pub(crate) fn plan(
     scope: CheckScope<'_>,
     limits: CheckLimits,
 ) -> Result<CheckPlan, RequestError> {
-    let declared_kind = CheckKind::of(check);
-    let probes_its_service = declared_kind.is_none() && check.interval > GoDuration::ZERO;
-    let service_address = if probes_its_service {
-        scope.target
-    } else {
-        None
-    };
-    let has_kind = declared_kind.is_some() || service_address.is_some();
-    refuse_contradictions(check, has_kind)?;
-    let (kind, run) = match (declared_kind, service_address) {
-        (None, Some(address)) => {
-            let spec = ProbeSpec::Tcp(TcpProbe {
-                address: address.to_owned(),
-                tls: None,
-            });
-            let eager = true;
-            ("tcp", probe(check, spec, eager))
-        }
-        (Some((kind, api_name)), _) => (api_name, run_of_kind(check, kind, limits)?),
-        // `refuse_contradictions` has already rejected a definition with nothing to run, so this
-        // arm only completes the match.
-        (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
-    };
-
+    let (kind, run) = kind_and_run(check, scope, limits)?;
     let duration_text = |span: GoDuration| match span {
         GoDuration::ZERO if scope.within_service => String::new(),
         other => other.to_string(),
@@ -202,6 +179,30 @@ pub(crate) fn plan(
         remove_after: positive(check.deregister_critical_service_after)
             .map(|after| after.max(limits.remove_after_min)),
     })
+}
+
+/// Validates a check's definition. Returns its type in Consul's API, and how it gets its status.
+fn kind_and_run(
+    check: &CheckDefinition,
+    scope: CheckScope<'_>,
+    limits: CheckLimits,
+) -> Result<(&'static str, Run), RequestError> {
+    if let Some((kind, api_name)) = CheckKind::of(check) {
+        let has_kind = true;
+        refuse_contradictions(check, has_kind)?;
+        return Ok((api_name, run_of_kind(check, kind, limits)?));
+    }
+
+    // A definition with an interval but nothing to probe becomes a TCP check of its service.
+    let service_address = scope.target.filter(|_| check.interval > GoDuration::ZERO);
+    refuse_contradictions(check, service_address.is_some())?;
+    let address = service_address.ok_or_else(|| invalid(messages::CHECK_NEEDS_TTL))?;
+    let spec = ProbeSpec::Tcp(TcpProbe {
+        address: address.to_owned(),
+        tls: None,
+    });
+    let eager = true;
+    Ok(("tcp", probe(check, spec, eager)))
 }
 
 /// Returns a message for the agent's log for each setting of a check that was outside the agent's
@@ -247,17 +248,7 @@ pub(crate) fn adjustments(id: &CheckId, given: &CheckDefinition, plan: &CheckPla
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
     let has_interval = check.interval > GoDuration::ZERO;
     let has_ttl = check.ttl > GoDuration::ZERO;
-    // A definition with both `TTL` and `TCP`, for example, counts as a TTL check in
-    // `CheckKind::of`. Clear the TTL to find out whether the definition also asks for a probe,
-    // which needs an interval.
-    let without_ttl = CheckDefinition {
-        ttl: GoDuration::ZERO,
-        ..check.clone()
-    };
-    let needs_interval = !matches!(
-        CheckKind::of(&without_ttl),
-        None | Some((CheckKind::Alias, _))
-    );
+    let needs_interval = asks_for_probe(check);
     let message = if has_interval && has_ttl {
         messages::CHECK_INTERVAL_AND_TTL
     } else if needs_interval && !has_interval {
@@ -272,6 +263,20 @@ fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), 
         return Ok(());
     };
     Err(invalid(message))
+}
+
+/// Returns true if the definition sets the fields of a probe, such as `TCP` or `HTTP`.
+fn asks_for_probe(check: &CheckDefinition) -> bool {
+    // Clear the TTL, because a definition with both `TTL` and `TCP`, for example, counts as a TTL
+    // check in `CheckKind::of`.
+    let without_ttl = CheckDefinition {
+        ttl: GoDuration::ZERO,
+        ..check.clone()
+    };
+    !matches!(
+        CheckKind::of(&without_ttl),
+        None | Some((CheckKind::Alias, _))
+    )
 }
 
 /// Works out how a check of this kind gets its status. Fails if the agent cannot or may not run it.

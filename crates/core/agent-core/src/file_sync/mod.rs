@@ -97,27 +97,38 @@ impl Updater {
     /// steps ignore the `bool`.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
-            // `Step::Rename` moves the new files into place one by one, so even a failure may have
-            // replaced some of them. The status must therefore stop claiming that the old version
-            // is in place, and the program that uses the files needs a reload.
-            self.status.applied = None;
-            self.owes_reload = true;
-            self.status.hash.clear();
+            self.note_files_replaced();
         }
         match (done, result) {
             (_, Err(error)) => {
                 let (version, _hash) = &self.update;
                 self.fail(Some(version.clone()), &error);
             }
-            (Step::Stage, Ok(true)) => return Some(Step::Check),
-            (Step::Check, _) => return Some(Step::Rename),
-            (Step::Rename, _) => return Some(Step::Reload),
-            // The files are already up to date. But an earlier update has changed them without
-            // successfully telling the program that uses them to reload them, so do that now.
-            (Step::Stage, _) if self.owes_reload => return Some(Step::Reload),
-            (Step::Stage | Step::Reload, _) => self.succeed(),
+            (Step::Stage, Ok(have_files_changed)) => {
+                if have_files_changed {
+                    return Some(Step::Check);
+                }
+                // The files are up to date, but an earlier update may have changed them without a
+                // successful reload.
+                if self.owes_reload {
+                    return Some(Step::Reload);
+                }
+                self.succeed();
+            }
+            (Step::Check, Ok(_)) => return Some(Step::Rename),
+            (Step::Rename, Ok(_)) => return Some(Step::Reload),
+            (Step::Reload, Ok(_)) => self.succeed(),
         }
         None
+    }
+
+    /// Records that the old files may be gone, and that the program which uses them needs a reload.
+    /// This applies even after a failed `Step::Rename`, because that step moves the new files into
+    /// place one by one.
+    fn note_files_replaced(&mut self) {
+        self.status.applied = None;
+        self.owes_reload = true;
+        self.status.hash.clear();
     }
 
     /// Records in the status that an update of the synced files is complete: the files hold the KV

@@ -3,6 +3,11 @@
 //!
 //! The two programs may take turns on a node. What Consul's agent has changed since the last import
 //! wins. All else stays as Tribune left it, so a service deregistered in Tribune does not return.
+//!
+//! Each service or check is therefore in one of these cases:
+//! - *New*: registered with Consul's agent since the last import. It is imported.
+//! - *Removed* from Consul's agent since the last import. Tribune drops it too.
+//! - *Deregistered* from Tribune after an earlier import. It is skipped, and reported.
 
 use tribune_api::agent::{CheckDefinition, ServiceDefinition};
 use tribune_sorted::SortedSet;
@@ -94,10 +99,10 @@ impl Import {
         });
 
         let MergedServices {
-            added,
+            first_seen,
             deregistered: deregistered_services,
         } = merge_services(self.services, &mut saved);
-        let deregistered_checks = merge_checks(self.checks, &added, &mut saved);
+        let deregistered_checks = merge_checks(self.checks, &first_seen, &mut saved);
         for report in self.reports {
             merge_report(report, &mut saved);
         }
@@ -110,8 +115,9 @@ impl Import {
 }
 
 struct MergedServices {
-    /// The imported services that Tribune did not have before.
-    added: SortedSet<ServiceId>,
+    /// The new services that did not replace one of Tribune's with the same id. All their checks
+    /// are imported with them, even those that are not new.
+    first_seen: SortedSet<ServiceId>,
     /// The services from an earlier import that have since been deregistered in Tribune. This
     /// import skips them.
     deregistered: Vec<ServiceId>,
@@ -122,7 +128,7 @@ fn merge_services(
     services: Vec<ImportedService>,
     saved: &mut SavedRegistrations,
 ) -> MergedServices {
-    let mut added = SortedSet::new();
+    let mut first_seen = SortedSet::new();
     let mut deregistered = Vec::new();
     for imported in services {
         let id = ServiceId::from(imported.definition.id.as_str());
@@ -134,14 +140,14 @@ fn merge_services(
             };
             let replaced = saved.services.insert(id.clone(), service);
             if replaced.is_none() {
-                added.insert(id);
+                first_seen.insert(id);
             }
         } else if !saved.services.contains_key(&id) {
             deregistered.push(id);
         }
     }
     MergedServices {
-        added,
+        first_seen,
         deregistered,
     }
 }
@@ -152,7 +158,7 @@ fn merge_services(
 /// They stay deregistered.
 fn merge_checks(
     checks: Vec<ImportedCheck>,
-    added_services: &SortedSet<ServiceId>,
+    first_seen_services: &SortedSet<ServiceId>,
     saved: &mut SavedRegistrations,
 ) -> Vec<CheckId> {
     let mut deregistered = Vec::new();
@@ -160,7 +166,7 @@ fn merge_checks(
         let id = CheckId::from(check.definition.check_id.as_str());
         // If this import adds the check's service, take even an old check, so that the service does
         // not lack its checks.
-        if check.is_new || added_services.contains(&check.service) {
+        if check.is_new || first_seen_services.contains(&check.service) {
             saved.states.remove(&id);
             let persisted = persisted_check(check, saved);
             saved.checks.insert(id, persisted);

@@ -34,9 +34,10 @@ use crate::timers::timer_queue::Timer;
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// The format number that the earliest versions of Tribune wrote into the file of saved services
-/// and checks. The agent still reads such files, which differ only in how check states are encoded.
-/// A future format must therefore not reuse this number.
+/// The format number that the earliest versions of Tribune wrote. Format numbers are only labels,
+/// and this one is older than `FORMAT` although it is higher. The agent still reads such files,
+/// which differ only in how check states are encoded. A future format must therefore not reuse this
+/// number.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long a changed check status waits before it is saved to disk, so that one write can save
 /// many of them. Registrations are saved without delay.
@@ -111,7 +112,7 @@ pub(crate) struct Journal {
     pub saved: u64,
     /// The value of `put` when the current write to the journal began, or `None` if no write is in
     /// progress. When the write succeeds, `saved` takes this value.
-    put_being_saved: Option<u64>,
+    changes_being_saved: Option<u64>,
     size: FileSize,
     /// False if the next save must rewrite the whole file, as at the start and after a failure.
     can_append: bool,
@@ -208,13 +209,18 @@ impl Journal {
 
     /// True while a write to the file is in progress.
     fn is_saving(&self) -> bool {
-        self.put_being_saved.is_some()
+        self.changes_being_saved.is_some()
+    }
+
+    /// Counts one more change that is queued, but not on disk yet.
+    fn count_change(&mut self) {
+        self.put += 1;
     }
 
     fn append(&mut self, line: &impl Serialize) {
         if self.is_on {
             write_line(line, &mut self.lines);
-            self.put += 1;
+            self.count_change();
         }
     }
 
@@ -353,7 +359,7 @@ pub(crate) fn rewrite_now(state: &mut State) {
         state.journal.can_append = false;
         // Count the rewrite as an unsaved change, so that the file is written even if the agent
         // stops before the timer fires.
-        state.journal.put += 1;
+        state.journal.count_change();
         state.schedule.timers.set(Timer::Persist, state.now);
     }
 }
@@ -377,7 +383,7 @@ pub(crate) fn save(state: &mut State) {
     };
     // Assume that the save succeeds. If it fails, `on_persisted` takes this back.
     state.journal.can_append = true;
-    state.journal.put_being_saved = Some(state.journal.put);
+    state.journal.changes_being_saved = Some(state.journal.put);
     state.effects.push(Effect::Persist(save));
 }
 
@@ -394,7 +400,9 @@ fn take_batch(state: &mut State) -> Vec<u8> {
         write_line(&line, &mut batch);
     }
     if !changed_checks.is_empty() {
-        state.journal.put += 1;
+        // The statuses have left `changed_checks`, but are not on disk yet. Count them as a change,
+        // so that `unsaved` still knows of them if this save fails.
+        state.journal.count_change();
     }
     batch
 }
@@ -402,11 +410,11 @@ fn take_batch(state: &mut State) -> Vec<u8> {
 /// Handles the end of the save that was under way, and schedules a retry if it has failed.
 pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
     let journal = &mut state.journal;
-    let Some(put) = journal.put_being_saved.take() else {
+    let Some(changes) = journal.changes_being_saved.take() else {
         return;
     };
     if is_saved {
-        journal.saved = put;
+        journal.saved = changes;
         return;
     }
     // The file may contain a part of the failed save, so the retry rewrites the whole file.

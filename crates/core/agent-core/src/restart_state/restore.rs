@@ -1,6 +1,6 @@
 //! Restores the registrations when the agent starts. An agent that began empty would remove its own
 //! rows from the catalog. So it first combines the services and checks that it saved in its
-//! journal on disk (*persisted*) with those in its configuration files (*declared*). If both have
+//! journal on disk (*saved*) with those in its configuration files (*declared*). If both have
 //! the same id, the configuration file wins.
 //!
 //! Invariant: everything is registered before the first read of the catalog, so that the agent
@@ -19,36 +19,27 @@ use crate::service::{PersistedService, Service};
 use crate::state::State;
 use crate::{declare, maintenance};
 
-/// Registers `persisted` and `declared`. If both have the same id, the configuration file wins.
+/// Registers `saved` and `declared`. If both have the same id, the configuration file wins.
 ///
 /// # Errors
 /// If a declaration is refused.
 pub(crate) fn restore(
     state: &mut State,
-    persisted: SavedRegistrations,
+    saved: SavedRegistrations,
     declared: Declarations,
 ) -> Result<(), RestoreError> {
-    let checks_with_saved_state: SortedSet<CheckId> = persisted.states.keys().cloned().collect();
-    state.journal.restored = persisted.states;
-    let saved_services: SortedSet<ServiceId> = persisted.services.keys().cloned().collect();
-    for service in persisted.services.into_values() {
+    let checks_with_saved_state: SortedSet<CheckId> = saved.states.keys().cloned().collect();
+    state.journal.restored = saved.states;
+    let saved_services: SortedSet<ServiceId> = saved.services.keys().cloned().collect();
+    for service in saved.services.into_values() {
         restore_service(state, service);
     }
     declare::declare(state, declared).map_err(RestoreError::Declared)?;
-    for (id, service) in &mut state.services {
-        // With `enable_tag_override`, others may have changed the service's tags in the catalog.
-        // The agent should overwrite those tags only if the tags in its configuration have changed
-        // since its last run. For a service that the last run did not save on disk, there is
-        // nothing to compare with. Assume no change, so that the catalog's tags are kept.
-        if !saved_services.contains(id) {
-            service.has_new_tags = false;
-        }
-    }
-    for (id, check) in persisted.checks {
+    keep_catalog_tags_of_unsaved(state, &saved_services);
+    for (id, check) in saved.checks {
         // `restore_check` silently drops a check whose service is gone, which is normal after a
         // restart. After an import from Consul it is not, so tell the operator.
-        let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
-        if is_orphan && persisted.inherits_statuses {
+        if is_orphan(state, &check) && saved.inherits_statuses {
             let why = format!("its service \"{}\" is not registered", check.service);
             state.effects.push(Effect::Note(Note::NotRestored {
                 check: id.clone(),
@@ -57,15 +48,34 @@ pub(crate) fn restore(
         }
         restore_check(state, id, check);
     }
-    if persisted.inherits_statuses {
+    if saved.inherits_statuses {
         // This agent replaces a Consul agent, so it takes over the statuses of that agent's checks.
         inherit::begin(state, &checks_with_saved_state);
     }
     Ok(())
 }
 
-fn restore_service(state: &mut State, persisted: PersistedService) {
-    let mut service = Service::new(persisted, &state.settings);
+/// Keeps the tags in the catalog for each declared service that is not among `saved_services`.
+///
+/// With `enable_tag_override`, others may have changed a service's tags in the catalog. The agent
+/// should overwrite those only if the tags in its configuration have changed since its last run.
+/// Without a saved service there is nothing to compare with, so no change is assumed.
+fn keep_catalog_tags_of_unsaved(state: &mut State, saved_services: &SortedSet<ServiceId>) {
+    for (id, service) in &mut state.services {
+        if !saved_services.contains(id) {
+            service.has_new_tags = false;
+        }
+    }
+}
+
+/// Returns true if `check` belongs to a service that is not registered. A check of the node has an
+/// empty service id, and is no orphan.
+fn is_orphan(state: &State, check: &PersistedCheck) -> bool {
+    !check.service.is_empty() && !state.services.contains_key(&check.service)
+}
+
+fn restore_service(state: &mut State, saved_service: PersistedService) {
+    let mut service = Service::new(saved_service, &state.settings);
     // `Service::new` sets `has_new_tags`, because a new registration must overwrite the service's
     // tags in the catalog, even with `enable_tag_override`. This service is only being loaded from
     // disk after a restart, which must leave the tags in the catalog alone.
@@ -85,8 +95,7 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
         state.journal.put_state(&id);
         return;
     }
-    let service = state.services.get(&persisted.service);
-    if service.is_none() && !persisted.service.is_empty() {
+    if is_orphan(state, &persisted) {
         // Do not restore this check, because its service is gone. For example, the service was
         // removed from the configuration files, or a power cut interrupted the service's
         // deregistration. Also drop the check's saved status, or a later check with the same id
@@ -94,6 +103,7 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
         state.journal.restored.remove(&id);
         return;
     }
+    let service = state.services.get(&persisted.service);
     let target = service.and_then(|service| service.target(&state.settings));
     let scope = CheckScope {
         target: target.as_deref(),
