@@ -18,6 +18,8 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::resources::unsupported;
 
+/// Stands in for an unknown trust domain, in the configuration of a proxy without certificates.
+const NO_TRUST_DOMAIN: &str = "";
 /// How long an xDS client that has reconnected keeps its old endpoints if the catalog shows no
 /// usable instance. A restarted agent needs a moment to register and check its services again.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
@@ -176,8 +178,8 @@ impl Inputs {
     /// `None` means that the caller must wait for that certificate before it builds Envoy's
     /// configuration.
     ///
-    /// A proxy that needs no certificate would wait forever. It gets an empty string if the domain
-    /// is unknown.
+    /// A proxy that needs no certificate would wait forever, so it gets `NO_TRUST_DOMAIN` if the
+    /// domain is unknown.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
         let needs_no_certificate = self
             .plan
@@ -185,7 +187,7 @@ impl Inputs {
             .is_some_and(|plan| plan.identities.is_empty());
         self.trust_domain
             .as_deref()
-            .or(needs_no_certificate.then_some(""))
+            .or(needs_no_certificate.then_some(NO_TRUST_DOMAIN))
     }
 
     pub(crate) fn pool(&self, source: &Source) -> Option<&Pool> {
@@ -211,7 +213,9 @@ impl Pool {
     /// Returns true if this upstream's list of instances cannot be trusted yet. Either the list has
     /// not arrived, or it is empty and the service's agents may just be restarting.
     pub fn is_doubtful(&self) -> bool {
-        !self.selection.is_known || self.doubtful_until.is_some()
+        let awaits_first_list = !self.selection.is_known;
+        let is_in_grace_period = self.doubtful_until.is_some();
+        awaits_first_list || is_in_grace_period
     }
 
     fn warning_when_empty(&self) -> String {
@@ -253,7 +257,8 @@ impl Pool {
         // Let a reconnected xDS client keep its old endpoints while the agents of the instances may
         // be restarting. This applies only to the first lists of instances (`is_doubtful`).
         // Afterwards, `Selection` knows the previous instances and has its own grace period.
-        if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
+        let has_had_no_trusted_list = self.is_doubtful();
+        if has_had_no_trusted_list && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {
             self.doubtful_until = None;

@@ -1,8 +1,10 @@
 //! A snapshot is the set of xDS resources (listeners, routes, clusters, endpoints and secrets) that
 //! a client such as Envoy should have at one moment.
 //!
-//! A client normally loses the resources that its snapshot lacks. `is_loading` and `is_partial`
-//! mark a snapshot as incomplete, so that the client keeps them.
+//! A client normally loses the resources that its snapshot lacks. It keeps them in two cases:
+//! - `is_loading`: the missing resources may still arrive.
+//! - `is_partial`: they were left out on purpose. The client then loses only the missing listeners
+//!   that match `listener_prefixes`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,9 +31,9 @@ pub struct Snapshot {
     /// True while missing resources may still arrive. Nothing is removed from a client during that
     /// time, and a new client waits for its first listeners and clusters.
     pub is_loading: bool,
-    /// True if the agent has deliberately left some resources out of this snapshot. For example, a
-    /// proxy whose ACL token was revoked may still be accepting calls, so it must still get new
-    /// intentions.
+    /// True if the agent has deliberately left some resources out of this snapshot. When the agent
+    /// is short of memory or a proxy's ACL token is revoked, it updates only the proxy's
+    /// intentions, because the proxy must still stop callers that a new intention denies.
     ///
     /// The included resources are normally sent without waiting for the missing ones. The client
     /// keeps its old versions of the missing resources, so that it can go on working.

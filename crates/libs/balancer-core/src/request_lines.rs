@@ -198,8 +198,8 @@ impl RequestLines {
         }
     }
 
-    /// Inspects one header line. If the header determines what comes after the request's headers,
-    /// such as a body of a given length or another protocol, records that in `after_headers`.
+    /// Inspects one header line. Sets `owes_empty_expect` if `encode` must insert an empty `Expect`
+    /// header after this line, and updates `after_headers`.
     fn inspect_header(&mut self, line: &[u8], is_truncated: bool) {
         // This function only handles `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade`,
         // so most other headers can be skipped by their first letter.
@@ -214,10 +214,18 @@ impl RequestLines {
         self.owes_empty_expect = is_proxy
             && value_of(b"expect:")
                 .is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
+        self.update_after_headers(line, is_truncated);
+    }
+
+    /// Records what a header line says about the bytes after the request's headers. If headers
+    /// disagree, `Upgrade` wins over `Transfer-Encoding`, which wins over a valid `Content-Length`.
+    fn update_after_headers(&mut self, line: &[u8], is_truncated: bool) {
         if self.after_headers == ParserState::OtherProtocol {
             return;
         }
 
+        let value_of = |name: &[u8]| header_value(line, name, is_truncated);
+        let is_proxy = self.reader == Reader::Proxy;
         if let Some(length) = value_of(b"content-length:") {
             // An earlier header that has set the framing, such as chunked coding, takes precedence.
             let has_no_body_yet = self.after_headers == ParserState::RequestLine;
@@ -313,8 +321,9 @@ fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&
     if !line_name.eq_ignore_ascii_case(name) {
         return None;
     }
+    let unreadable_value = b"?";
     Some(if is_truncated {
-        b"?"
+        unreadable_value
     } else {
         value.trim_ascii()
     })

@@ -239,14 +239,16 @@ impl Cluster for ClientAgent {
             // A server rejects a write that it cannot decode with `UnknownRequest`, and does not
             // apply it. So a write takes up to three forms, for ever older servers: with its note
             // (the writer's address and reason), without the note, and without its token too.
-            let outcome = 'sent: {
-                if write.note.is_some() {
-                    match send(write.clone()).await {
-                        Err(ClusterError::UnknownRequest) => {}
-                        outcome => break 'sent outcome,
-                    }
+            let outcome_with_note = if write.note.is_some() {
+                Some(send(write.clone()).await)
+            } else {
+                None
+            };
+            let outcome = match outcome_with_note {
+                None | Some(Err(ClusterError::UnknownRequest)) => {
+                    self.link.with_token(&write.caller, send_without_note).await
                 }
-                self.link.with_token(&write.caller, send_without_note).await
+                Some(outcome) => outcome,
             };
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have deleted its own token, so drop its cached permissions.

@@ -99,10 +99,8 @@ impl Memory for AgentMemory {
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
-            // The caller needs a number that changes whenever the answer changes. This answer came
-            // from a background blocking query, so use the time at which it arrived. Its Raft index
-            // would not do, because a change of permissions can give a different answer at the same
-            // index.
+            // The time of arrival serves as the answer's version. Its Raft index would not do,
+            // because a change of permissions can give a different answer at the same index.
             CachedDnsAnswer::Followed(_, arrived_at) => {
                 arrived_at.as_nanos().try_into().ok().map(Index)
             }
@@ -133,10 +131,12 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), wait_max: Duration) {
         let permissions = store.permissions(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let answer = result.as_ref().ok().map(|shared| shared.answer().clone());
-        // Store the new answer in the DNS cache. If the read has failed, `update` usually keeps the
-        // old answer, but drops it if the token was denied or may have lost permissions. `update`
-        // returns the index for the next blocking query, or `None` if DNS clients have stopped
-        // using this query.
+        // Store the new answer in the DNS cache. If the read has failed, `answer` is `None` and the
+        // old answer stays, unless the token was denied (`is_denied`) or may have lost some of its
+        // `permissions`.
+        //
+        // The result is the index for the next blocking query, or `None` if DNS clients have
+        // stopped using this query.
         next_index = store.step(|state, context| {
             state.dns.update(
                 &state.cache,

@@ -77,22 +77,23 @@ pub async fn promote(
     // There are two deadlines. The chosen datacenter has `MOVE_TIME_MAX` to become the primary,
     // which sets `report.is_done`. The other datacenters then have `FOLLOW_TIME_MAX` to recognize
     // it.
-    let mut until = Instant::now() + MOVE_TIME_MAX;
+    let mut deadline = Instant::now() + MOVE_TIME_MAX;
     loop {
         let was_done = report.is_done;
         poll_primaries(federation, &mut report).await?;
-        if report.is_done && !was_done {
-            until = Instant::now() + FOLLOW_TIME_MAX;
+        let has_just_taken_over = report.is_done && !was_done;
+        if has_just_taken_over {
+            deadline = Instant::now() + FOLLOW_TIME_MAX;
         }
 
-        // Wait for the other datacenters to recognize the new primary, except for those that were
-        // already unreachable before the change of primary began.
+        // `pending` lists the datacenters that do not follow the new primary yet. Wait for them,
+        // except for those that were already unreachable before the promotion began (`unanswered`).
         let has_all_followers = report
             .pending
             .iter()
             .all(|name| report.unanswered.contains(name));
         let is_complete = report.is_done && has_all_followers;
-        if is_complete || Instant::now() >= until {
+        if is_complete || Instant::now() >= deadline {
             return Ok(report);
         }
         sleep(POLL_INTERVAL).await;
@@ -140,17 +141,19 @@ fn note_followers(
 ) -> Result<(), PromotionError> {
     report.following.clear();
     report.pending.clear();
+    let new_primary = &report.datacenter;
+    let old_primary = &report.previous;
     for (name, primary) in primaries {
-        let follows = primary.as_ref() == Some(&report.datacenter);
+        let follows = primary.as_ref() == Some(new_primary);
         // Some datacenters replicate from no other one, and so name themselves as the primary. They
         // will never switch to the new primary, so do not wait for them. The previous primary also
         // names itself at first, but it must switch, so it does not count as one of those.
-        let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
-        if name == report.datacenter {
+        let is_independent = primary.as_ref() == Some(&name) && name != *old_primary;
+        if name == *new_primary {
             // `name` is the datacenter that we are promoting. It should report either itself or the
             // old primary as the primary. If it reports some third datacenter, then the third one
             // was promoted at the same time and has won.
-            let third_primary = primary.filter(|primary| !follows && *primary != report.previous);
+            let third_primary = primary.filter(|primary| !follows && primary != old_primary);
             if let Some(winner) = third_primary {
                 return Err(PromotionError::Overtaken(winner));
             }

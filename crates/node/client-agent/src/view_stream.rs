@@ -2,6 +2,12 @@
 //! either one *local view* (the agent's copy of some data, such as one service's instances) or the
 //! permissions of one token. After a lost connection, the stream resumes on the next server from
 //! the position it had reached.
+//!
+//! When a stream ends, the cache is told why:
+//! - `lose`: the stream has broken off, so the data counts as stale.
+//! - `delay`: the server is too busy, so the data stays but gets no updates for a while.
+//! - `refuse`: the server cannot provide the stream, so the data is dropped.
+//! - `revoke`: the token was denied, so it may no longer read the data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,13 +114,10 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // The cache records when each batch of changes arrived. It withholds the new data
-                // from an ACL token that a server last confirmed long before that time, because the
-                // token may have been revoked before the data changed.
-                //
-                // On a busy machine, this task may run long after the batch arrived. Recording the
-                // current time would make valid tokens look unconfirmed for too long, so record the
-                // arrival of the server's last message.
+                // Date the batch by the server's last message, and not by the clock: on a busy
+                // machine, this task may run long after the batch arrived. The cache withholds data
+                // from an ACL token that was last confirmed long before the data arrived, as it may
+                // have been revoked since. So a late date would lock out valid tokens.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state
@@ -123,6 +126,7 @@ async fn follow(
                         .receive(received_at, id, caller, &batch, log_position)
                 });
                 if !may_continue {
+                    // The token's permissions or the cluster have changed, so restart the stream.
                     break;
                 }
                 if has_changed_permissions {

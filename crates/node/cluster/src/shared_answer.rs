@@ -1,8 +1,9 @@
 //! An answer that many requests share. Each encoding of it is made once, by the first request that
-//! needs that encoding.
+//! needs that encoding. There are three caches:
+//! - `encoded`: numbered encodings ("forms") for the HTTP API.
+//! - `encode_as`: named encodings for other protocols. `named_encoding` only looks them up.
+//! - `encoded_for_agents`: the encoding for client agents.
 //!
-//! There are three caches: numbered encodings ("forms") for the HTTP API (`encoded`), named ones
-//! for other protocols (`encode_as`, or `named_encoding` to only look), and one for client agents.
 //! A request that misses a cache takes the `encoder` lock and looks again before it encodes,
 //! because another request may have done the work meanwhile.
 
@@ -29,7 +30,8 @@ pub struct SharedAnswer {
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
     /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
-    /// it had heard from the leader.
+    /// it had heard from the leader. For an answer from the agent's possibly outdated cache, this
+    /// says that no leader is known, and gives the age of the data.
     contact: Option<Contact>,
     /// The encodings for protocols other than HTTP, by name. A lookup does not take the `encoder`
     /// lock, so it does not wait while another encoding is made.
@@ -248,9 +250,12 @@ fn bytes_max(body: &Body) -> usize {
     let Body::Copies(Some(changes)) = body else {
         return ANSWER_BYTES_MAX;
     };
-    match changes.rows.first().map(|first| &first.row) {
-        Some(CopiedRow::Entry(_)) => COPIED_ENTRIES_BYTES_MAX,
-        _ => ANSWER_BYTES_MAX,
+    let first_row = changes.rows.first().map(|first| &first.row);
+    let is_copy_of_config_entries = matches!(first_row, Some(CopiedRow::Entry(_)));
+    if is_copy_of_config_entries {
+        COPIED_ENTRIES_BYTES_MAX
+    } else {
+        ANSWER_BYTES_MAX
     }
 }
 

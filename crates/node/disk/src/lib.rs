@@ -63,14 +63,16 @@ struct Shared {
 struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
-    /// The length that this file must at least have, given what was written to it. Once the file is
-    /// found shorter, this is `LEN_MIN_AFTER_TRUNCATION` until `Disk::truncate` sets a real length.
+    /// The length that this file must at least have. It starts as the length at opening, rises with
+    /// writes, and falls with `Disk::truncate`. Once the file is found shorter, this is
+    /// `LEN_MIN_AFTER_TRUNCATION` until `Disk::truncate` sets a real length.
     len_min: u64,
 }
 
 impl OpenFile {
-    /// False if somebody else has removed, replaced or truncated the file.
-    fn is_in_place(&mut self) -> bool {
+    /// Returns false if somebody else has removed, replaced or truncated the file. A truncation is
+    /// remembered, so that the file does not pass this check once it has grown again.
+    fn check_in_place(&mut self) -> bool {
         let [at_path, opened] = statuses(&self.path, &self.file);
         let is_truncated = opened
             .as_ref()
@@ -138,7 +140,7 @@ impl FileDisk {
             if name == ballast::NAME {
                 continue;
             }
-            if !open.is_in_place() {
+            if !open.check_in_place() {
                 return Some(open.path.clone());
             }
         }
@@ -364,11 +366,13 @@ impl Disk for FileDisk {
         // The system frees a file when its last handle closes, which is slow for a large snapshot.
         // This extra handle delays that until the lock on the open files is released. Otherwise
         // every append to the Raft log would have to wait.
-        let _last_handle = self.file(name);
+        let last_handle = self.file(name);
         let mut files = self.files();
         let removed = fs::remove_file(self.path(name));
         removed.map_err(|error| translate("remove", name, &error))?;
         files.remove(name);
+        drop(files);
+        drop(last_handle);
         Ok(())
     }
 
@@ -379,7 +383,7 @@ impl Disk for FileDisk {
     }
 
     fn is_in_place(&self, name: &str) -> bool {
-        let is_in_place = self.with_file(name, OpenFile::is_in_place);
+        let is_in_place = self.with_file(name, OpenFile::check_in_place);
         // Only `NotFound` proves that the file is gone. After any other error, assume that the file
         // is still in place.
         is_in_place.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))

@@ -70,6 +70,7 @@ impl PoolKeys {
                 answers.insert(node, Some(answer));
             }
             if is_local_only {
+                // The other members were not asked, so do not wait for them or list them as silent.
                 return answers;
             }
         }
@@ -103,11 +104,7 @@ pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) ->
     // first, and stop if any member would fail or does not answer.
     if matches!(action, KeyAction::Use | KeyAction::Remove) {
         let mut lists = ask_all(pools, KeyAction::List, &[], request.relay_factor).await;
-        let encoded_key = STANDARD.encode(key);
-        let received_lists = lists.iter_mut().flat_map(Answers::values_mut).flatten();
-        for list in received_lists {
-            list.failure = predict_failure(action, &encoded_key, list);
-        }
+        mark_predicted_failures(&mut lists, action, key);
         let predictions = reports(pools, lists);
         let would_split = predictions
             .iter()
@@ -166,6 +163,15 @@ fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<Str
     Some(error.to_string())
 }
 
+/// Marks each member's list of keys as failed if the member could not apply `action` to `key`. A
+/// report of these lists then shows the failures that the real request would have.
+fn mark_predicted_failures(lists: &mut [Answers], action: KeyAction, key: &[u8]) {
+    let encoded_key = STANDARD.encode(key);
+    for list in lists.iter_mut().flat_map(Answers::values_mut).flatten() {
+        list.failure = predict_failure(action, &encoded_key, list);
+    }
+}
+
 /// Builds the report for an operator's request to list or change the gossip keys. `answers` holds
 /// the reply of each member of one gossip pool.
 fn report(is_wan: bool, answers: Answers) -> PoolReport {
@@ -193,7 +199,8 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
-                // Cap the keys per member, so that one with a huge list cannot bloat the report.
+                // Cap the keys per member, so that one with a huge list cannot bloat the report. A
+                // keyring holds at most `KEYS_MAX` keys, so the cap cuts no valid list.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

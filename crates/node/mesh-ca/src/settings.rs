@@ -181,14 +181,15 @@ impl CaSettings {
             };
             // `config` may have the key in several spellings. The last one counts, as in `parse`.
             let given = given_values(config).rfind(|(key, _)| is_same_field(name, key));
-            let (json, is_from_files) = match given {
-                Some((_, value)) => (value.to_string(), false),
-                // Each datacenter has its own configuration files, so their values are not shared.
-                // The root lifetime is the exception, because all datacenters use the same roots.
-                None if matches!(setting, Setting::RootTtl) => {
-                    (Value::from(normalized.as_str()).to_string(), true)
-                }
-                None => continue,
+            // Each datacenter has its own configuration files, so their values are not shared. The
+            // root lifetime is the exception, because all datacenters use the same roots.
+            let is_from_files = given.is_none();
+            if is_from_files && !matches!(setting, Setting::RootTtl) {
+                continue;
+            }
+            let json = match given {
+                Some((_, value)) => value.to_string(),
+                None => Value::from(normalized.as_str()).to_string(),
             };
             values.insert(
                 name.to_owned(),
@@ -233,7 +234,8 @@ impl CaSettings {
         }
 
         // The operator's `RootCert` must be a single certificate whose SPIFFE URI is
-        // `spiffe://<id>.consul`, where `<id>` is the same as in the root that it replaces.
+        // `spiffe://<id>.consul`, where `<id>` is the same as in the root that it replaces. Unlike
+        // `trust_domain_id`, `cluster_of` accepts only an `<id>` that is a UUID.
         let is_single_root_of_cluster =
             built_in::cluster_of(pem) == Some(cluster) && pem.matches("-----BEGIN").count() == 1;
         match key {
@@ -243,6 +245,7 @@ impl CaSettings {
                 let certificate = format!("{pem}\n");
                 Ok(built_in::root_row(PemPair { certificate, key })?)
             }
+            // A certificate without its private key gets the same error as an unsuitable one.
             _ => Err(CaError::ForeignRoot(cluster.to_string())),
         }
     }

@@ -41,10 +41,11 @@ pub struct Lifetimes {
 pub struct CertificateRequest {
     pub node: String,
     pub datacenter: String,
-    /// The agent's ACL token, which must have `node:write`.
+    /// The agent's ACL token, which must have `node:write`. If `new_node` is set, that token does
+    /// not exist yet, and this is the secret that the agent has made up for it.
     pub caller: Caller,
-    /// Set if the agent has no ACL token yet. The agent then makes up a secret and sends it in the
-    /// field `caller`, and the server creates a token with that secret. The tuple holds:
+    /// Asks the server to create the agent's ACL token, with the secret in `caller`. The tuple
+    /// holds:
     /// - a setup token, which all new machines share, and which authorizes the creation;
     /// - the id of the agent's node.
     pub new_node: Option<(Caller, String)>,
@@ -124,11 +125,12 @@ pub fn cluster_of(root: &str) -> Option<Uuid> {
     cluster_id.parse().ok()
 }
 
-/// Returns the `<id>` in the URI `spiffe://<id>.consul` of the root certificate `root`, or `None`
-/// if the root has no SPIFFE URI. New certificates use this id in their trust domain.
+/// Returns the id that new certificates under the root certificate `root` use in their trust
+/// domain, or `None` if the root has no SPIFFE URI.
 ///
-/// An imported root may have an `<id>` that is not a UUID. The result is then the nil UUID. Do not
-/// change this rule, because all versions of Tribune must compute the same trust domain.
+/// This is the result of `cluster_of`, except for an imported root whose id is not a UUID, which
+/// gives the nil UUID. Do not change this rule, because all versions of Tribune must compute the
+/// same trust domain.
 pub fn trust_domain_id(root: &str) -> Option<Uuid> {
     let has_spiffe_uri = CertificateInfo::parse_pem(root.as_bytes())
         .iter()

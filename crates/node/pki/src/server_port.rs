@@ -4,8 +4,9 @@
 //! Certificates have two sources. The configured CAs come from the agent's settings. The built-in
 //! CA is the cluster's own, which signs the certificates of client agents under `auto_encrypt`.
 //!
-//! Invariant: if a CA is configured, then over TLS only its certificate with the name of a server
-//! opens a connection between servers.
+//! Invariant: if a CA is configured, a peer that uses TLS is accepted as a server only if its
+//! certificate is from that CA and has a server's name.
+//!
 //! Source: Consul 2.1 documentation, "TLS parameters".
 
 use std::sync::Arc;
@@ -189,11 +190,11 @@ impl PortTls {
         // Servers are the exception, because they carry Raft's traffic: if a CA is configured, a
         // server that uses TLS must present a valid certificate.
         let must_prove_to_be_server = purpose == Purpose::Servers && !roots.is_empty();
-        let is_certificate_optional = allows_plain_text && !must_prove_to_be_server;
-        match self.verify_peer(chain, purpose, now, built_in) {
-            Err(_) if is_certificate_optional => Ok(PeerRole::Any),
-            role => role,
+        let verified = self.verify_peer(chain, purpose, now, built_in);
+        if must_prove_to_be_server || !allows_plain_text {
+            return verified;
         }
+        Ok(verified.unwrap_or(PeerRole::Any))
     }
 
     /// Verifies a peer's certificate chain against the configured CAs. With `auto_encrypt`, a
@@ -218,6 +219,7 @@ impl PortTls {
                 verify_with_built_in(chain, built_in, now)?;
                 Err(TlsFault::NotServer)
             }
+            // A certificate from no configured CA may be a client agent's, from the built-in CA.
             (Err(TlsFault::OtherCa), _) if has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now)
             }

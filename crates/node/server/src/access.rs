@@ -25,6 +25,10 @@ pub(super) fn known_permissions(server: &Server, caller: &Caller) -> Option<Perm
         .ok()
 }
 
+// The results of `check_signal`.
+const ALLOWED: bool = true;
+const NO_SUCH_SESSION: bool = false;
+
 /// Resolves a caller's permissions, with the help of the leader if this server may be behind.
 pub(super) async fn permissions(
     server: &Server,
@@ -34,7 +38,10 @@ pub(super) async fn permissions(
     let role = server.shared.role();
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
-    let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
+    // Even for a stale result, a server that is behind asks the leader, if there is one.
+    let should_ask_leader = !is_up_to_date && !has_no_leader;
+    let may_use_local_state = consistency == Consistency::Stale && !should_ask_leader;
+
     // This server's copy of the ACL data may lag behind the leader's, so use it only if a stale
     // result is acceptable. The exception is `Permissions::All`. That result does not depend on any
     // stored token, so newer ACL data could not change it.
@@ -72,11 +79,11 @@ pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Checks that the caller's token allows `signal`, a request for data that only the leader holds in
-/// memory. Returns `Ok(true)` if it does, and an error if it does not.
+/// memory. Returns `ALLOWED` (true), or `NO_SUCH_SESSION` (false) for the renewal of a session that
+/// was looked up and does not exist. The request should then be answered with "not found".
 ///
-/// To check the renewal of a session, this function may have to look up the session's node. It
-/// returns `Ok(false)` if it finds that the session does not exist. The request should then be
-/// answered with "not found".
+/// # Errors
+/// If the token does not allow the request, or the token or the session cannot be looked up.
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
@@ -106,13 +113,15 @@ pub(super) async fn check_signal(
                 <dyn Cluster>::read(server, query::sessions(SessionQuery::Info(*id)), read).await?;
             node = found.first().map(|row| row.node.clone());
         }
-        let Some(node) = node else { return Ok(false) };
+        let Some(node) = node else {
+            return Ok(NO_SUCH_SESSION);
+        };
         node_of_session = node;
     }
     if let Some(permission) = signal.need(&node_of_session) {
         permissions.require(permission)?;
     }
-    Ok(true)
+    Ok(ALLOWED)
 }
 
 /// Removes the nodes and services that the caller may not read from `outcome`. This is the leader's

@@ -45,11 +45,14 @@ pub(crate) struct LogState {
     pub frames: u64,
     /// The position after the last frame that was written. The log is durable up to here.
     pub synced: Position,
+    /// Raft's term, vote and commit index, as written in the last frame.
     pub hard_state: HardState,
     /// Entries up to this index might be missing from the log, because their files were deleted.
     /// All later entries are present.
     pub floor_index: u64,
-    /// A snapshot contains the entries up to this index, although the log may still have them too.
+    /// A snapshot contains the entries up to this index, so a batch must not overwrite them. The
+    /// log may still have them too, because it deletes only whole files. `floor_index` says how far
+    /// that deletion has got.
     pub compacted_index: u64,
     pub last_index: u64,
     /// True if the log is empty, or ends with a closing frame (an empty record that tells crash
@@ -379,6 +382,8 @@ impl<D: Disk> Wal<D> {
         }
         let released = self.ballast.release(&mut self.disk);
         let has_freed_space = released.map_err(|error| self.fail(&error))?;
+        // There is no second try if the reserve was already gone, even if `erase_frame` has only
+        // just deleted it. The caller may repeat the batch.
         if !has_freed_space {
             return Err(AppendError::Full);
         }
@@ -439,7 +444,10 @@ impl<D: Disk> Wal<D> {
 
         match self.disk.write(&name, offset, &self.scratch) {
             Ok(()) => {}
-            Err(DiskError::Full) => return self.erase_frame(&name, offset),
+            Err(DiskError::Full) => {
+                self.erase_frame(&name, offset)?;
+                return Err(AppendError::Full);
+            }
             Err(error) => return Err(self.classify_error(&error)),
         }
         self.sync(&name)?;
@@ -486,8 +494,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Overwrites the header of a frame whose write failed on a full disk: the frame may be
-    /// complete, and recovery must not find it. Always returns an error, which is `Full` if the
-    /// header was erased.
+    /// complete, and recovery must not find it. Deletes the ballast (the reserve of disk space) if
+    /// even this write needs room. A failure is fatal.
     fn erase_frame(&mut self, name: &str, offset: u64) -> Result<(), AppendError> {
         let zeroes = [0; FRAME_HEADER_BYTES];
         let mut erased = self.disk.write(name, offset, &zeroes);
@@ -498,8 +506,7 @@ impl<D: Disk> Wal<D> {
             }
         }
         erased.map_err(|error| self.fail(&error))?;
-        self.sync(name)?;
-        Err(AppendError::Full)
+        self.sync(name)
     }
 
     fn sync(&mut self, name: &str) -> Result<(), AppendError> {

@@ -33,7 +33,8 @@ pub(super) struct Endpoints {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// True if the instance is reported to Envoy as degraded, so that Envoy avoids it as long as
-    /// any failover destination has a healthy instance.
+    /// any failover destination has a healthy instance. This is how a sidecar or gateway is told
+    /// about `is_agent_away`. Other clients only see the lower priority.
     is_degraded: bool,
     /// True if the instance is not healthy in the catalog, but probably only because its agent is
     /// unreachable or restarting. When a service has no healthy instance left, such instances are
@@ -75,7 +76,8 @@ impl Endpoints {
         // failover destination. A low priority would count only within one Envoy cluster, and each
         // destination is a separate cluster.
         //
-        // Either all instances in the list get the mark or none does, so the list stays sorted.
+        // The list stays sorted: it comes from a single pool, and `is_agent_away` has the same
+        // value for all instances of a pool.
         for (rank, _) in &mut endpoints.ranked {
             rank.is_degraded = rank.is_agent_away;
         }

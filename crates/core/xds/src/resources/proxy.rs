@@ -3,6 +3,10 @@
 //!
 //! In a plan, a *split* is one branch of a route's traffic. It has one *target* (a set of
 //! instances), or several to fail over between. Each target becomes a cluster.
+//!
+//! A *site* is one service behind a listener. A *pool* holds the current instances of a target. It
+//! is *doubtful* while their list has not arrived, or has no usable instance and their agents may
+//! just be restarting.
 
 use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind, Split, Target};
 
@@ -67,6 +71,14 @@ struct Clusters<'a> {
     lifetimes: Lifetimes,
 }
 
+/// Returns true if the traffic to `target` leaves the service mesh.
+fn is_outside_mesh(target: &Target) -> bool {
+    matches!(
+        target.source.kind,
+        SourceKind::Address | SourceKind::Catalog
+    )
+}
+
 impl Clusters<'_> {
     /// Adds a cluster for each target of a split, and an aggregate cluster if there are several.
     /// Returns the name of the cluster that gets the split's traffic.
@@ -119,8 +131,8 @@ impl Clusters<'_> {
     /// Adds the cluster and the endpoints of a target, and returns the cluster's final name.
     fn add_target(&self, target: &Target, wanted_name: &str, snapshot: &mut Snapshot) -> String {
         let pool = self.inputs.pool(&target.source);
-        let is_local = target.source.kind == SourceKind::Address;
-        let mut endpoints = if is_local {
+        let has_fixed_address = target.source.kind == SourceKind::Address;
+        let mut endpoints = if has_fixed_address {
             Endpoints::fixed(&target.source.name)
         } else {
             Endpoints::of_proxy(pool)
@@ -129,16 +141,13 @@ impl Clusters<'_> {
         // While the target's instances are unknown, its cluster and endpoints are placeholders. A
         // newly started Envoy gets them, so that it can finish starting. An Envoy that has
         // reconnected keeps the working versions that it already has.
-        let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
+        let is_placeholder = !has_fixed_address && pool.is_none_or(Pool::is_doubtful);
         // A TLS connection must not outlive the certificate with which it was opened.
         let reuse_time = transport_socket
             .is_some()
             .then(|| self.lifetimes.for_new_requests());
-        let is_outside_mesh = matches!(
-            target.source.kind,
-            SourceKind::Address | SourceKind::Catalog
-        );
-        let name = add_cluster(snapshot, wanted_name, &|candidate_name| {
+
+        let build_cluster = |candidate_name: &str| {
             let transport_socket = transport_socket.clone();
             let plain = cluster::for_envoy(candidate_name, target, &endpoints, reuse_time);
             let mut cluster = Cluster {
@@ -148,14 +157,16 @@ impl Clusters<'_> {
             tls::verify_host_names(&mut cluster, target);
             // Traffic that leaves the mesh has passed the proxy's inbound listener, which enforces
             // `MaxInboundConnections`. Envoy's default circuit breakers would add a second limit.
-            if is_outside_mesh {
+            if is_outside_mesh(target) {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
             Resource {
                 is_placeholder,
                 ..cluster.into()
             }
-        });
+        };
+        let name = add_cluster(snapshot, wanted_name, &build_cluster);
+
         // Add an endpoints resource even if the cluster lists host names inline. Envoy may have
         // requested one for an earlier version of the cluster, and accepts no further cluster
         // updates until that request is answered.

@@ -3,9 +3,9 @@
 //!
 //! A `Rule` is one intention, and an `entry::Permission` allows or denies some of its HTTP
 //! requests. Every test, whether of the caller or of the request, becomes a *matcher*: an Envoy
-//! `Principal`. The functions `all`, `any` and `not` combine matchers. Envoy's own `Permission` is
-//! not used to test anything, and its field `any` means "always". `message!` builds a protobuf
-//! message, with default values for the fields that it does not list.
+//! `Principal`. The functions `all`, `any_of` and `not` combine matchers. A policy also has an
+//! `EnvoyPermission`, which is set to match everything. `message!` builds a protobuf message, with
+//! default values for the fields that it does not list.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,9 @@ use super::spellings::{
     double_slash, hidden_dots, hidden_separators, with_each_value, with_other_readings,
 };
 use super::{matchers, tls};
-use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
+use crate::messages::{
+    Permission as EnvoyPermission, Principal, Principals, Rbac, StringMatcher, message,
+};
 
 /// The longest list of allowing and denying permissions that is translated for Envoy in one piece.
 /// Consecutive permissions with the same action count as one (a `Run`).
@@ -48,7 +50,7 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
             let principals = [all(vec![callers, requests])];
             let value = message!(Policy {
                 principals,
-                permissions: [Permission { any: true }]
+                permissions: [EnvoyPermission { any: true }]
             });
             policies.push(message!(NamedPolicy {
                 key: &rule.name,
@@ -131,7 +133,7 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
     if alternatives.is_empty() {
         return None;
     }
-    Some(any(alternatives))
+    Some(any_of(alternatives))
 }
 
 /// Returns extra Envoy matchers that every HTTP request must satisfy to be allowed by an intention.
@@ -180,7 +182,7 @@ impl Run {
     fn of(permissions: &[entry::Permission]) -> Run {
         let denies = permissions.iter().any(entry::Permission::denies);
         let forms = permissions.iter().flat_map(normal_forms);
-        let matches = any(forms.map(|form| request_matcher(&form, denies)).collect());
+        let matches = any_of(forms.map(|form| request_matcher(&form, denies)).collect());
         if denies {
             Run::Deny(matches)
         } else {
@@ -201,9 +203,15 @@ fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
         if required.is_empty() {
             return alternatives;
         }
-        required.push(any(alternatives));
+        required.push(any_of(alternatives));
         return vec![all(required)];
     }
+    allowed_flat(runs, required)
+}
+
+/// Translates a short list of permissions into one matcher for each run that allows. That matcher
+/// requires the conditions in `required`, and that no earlier run denies the request.
+fn allowed_flat(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
     let mut alternatives = Vec::new();
     for run in runs {
         match run {
@@ -231,7 +239,7 @@ fn allowed_by_halves(runs: &[Run]) -> Vec<Principal> {
             Run::Allow(_) => None,
         })
         .collect();
-    second_half.push(any(allowed(second, Vec::new())));
+    second_half.push(any_of(allowed(second, Vec::new())));
     let mut alternatives = allowed(first, Vec::new());
     alternatives.push(all(second_half));
     alternatives
@@ -300,7 +308,7 @@ fn all(ids: Vec<Principal>) -> Principal {
     }
 }
 
-fn any(ids: Vec<Principal>) -> Principal {
+fn any_of(ids: Vec<Principal>) -> Principal {
     message!(Principal {
         or_ids: Principals { ids }
     })
@@ -350,7 +358,7 @@ mod tests {
     fn the_first_of_many_permissions_decides() {
         for (first, second) in (0..=70).flat_map(|first| (first..=70).map(move |n| (first, n))) {
             let is_allowed =
-                |conditions| holds(&any(allowed(&runs(70, &[first, second]), conditions)));
+                |conditions| holds(&any_of(allowed(&runs(70, &[first, second]), conditions)));
             assert_eq!(
                 is_allowed(vec![all(Vec::new())]),
                 first < 70 && first % 2 == 0
@@ -361,6 +369,6 @@ mod tests {
 
     #[test]
     fn the_size_of_a_policy_does_not_grow_with_the_square_of_its_permissions() {
-        assert!(any(allowed(&runs(4000, &[]), Vec::new())).encoded_len() < 200_000);
+        assert!(any_of(allowed(&runs(4000, &[]), Vec::new())).encoded_len() < 200_000);
     }
 }

@@ -73,6 +73,25 @@ pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
     }
 }
 
+/// Finds the hex digits of percent escapes, such as `%2F`, among the atoms of a pattern.
+#[derive(Default)]
+struct EscapeTracker {
+    hex_digits_left: u8,
+}
+
+impl EscapeTracker {
+    /// Takes the pattern's next atom, and returns true if it is one of the two after a `%`.
+    fn next_is_hex_digit(&mut self, atom: &str) -> bool {
+        let is_hex_digit = self.hex_digits_left > 0;
+        self.hex_digits_left = if atom == "%" {
+            2
+        } else {
+            self.hex_digits_left.saturating_sub(1)
+        };
+        is_hex_digit
+    }
+}
+
 /// Widens a path matcher to the spellings that an application may treat as the same path: repeated
 /// or escaped slashes, segment parameters, and percent-encoded punctuation.
 ///
@@ -87,18 +106,13 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
             pattern.regex.clone()
         });
-    // Counts the hex digits that are still expected after a `%`. In a percent escape such as `%2F`,
-    // they should match in both upper and lower case.
-    let mut hex_digits_left = 0_u8;
+    let mut escapes = EscapeTracker::default();
     let pattern = rewritten(&original, &mut |atom| {
-        let is_hex_digit = hex_digits_left > 0;
-        hex_digits_left = if atom == "%" {
-            2
-        } else {
-            hex_digits_left.saturating_sub(1)
-        };
+        let is_hex_digit = escapes.next_is_hex_digit(atom);
         match atom {
+            // One or more slashes, each of which may follow parameters such as `;v=1`.
             "/" | r"\/" => format!("(?:(?:{PARAMETERS}{SLASH})+)"),
+            // The digits of an escape such as `%2F` match in both upper and lower case.
             _ if is_hex_digit => format!("(?i:{atom})"),
             _ => with_escapes(atom),
         }
@@ -124,6 +138,7 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
     let Some(matcher) = &header.string_match else {
         return header;
     };
+    // The field that is set decides the kind of the string matcher. The others are empty.
     let value = match &matcher.safe_regex {
         // Only remove the anchors, such as `^` and `$`. They would prevent a match once this
         // regular expression is part of a longer one.
@@ -131,6 +146,7 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
         // A test for a substring already finds a single value among the joined header values.
         None if !matcher.contains.is_empty() => return header,
+        // What remains is a test for a prefix or a suffix.
         None => format!(
             "{}{ANYTHING}{}",
             escape(&matcher.prefix),

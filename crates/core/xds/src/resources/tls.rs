@@ -199,9 +199,9 @@ fn is_valid_sni(name: &str) -> bool {
 /// Returns the TLS settings with which a terminating gateway connects to the instances of `target`,
 /// or `None` if no CA file is configured for them.
 ///
-/// If no server name is configured either, these settings accept any certificate from the CA. The
-/// caller must then call [`verify_host_names`], which makes Envoy check each certificate against
-/// the host name in the instance's address.
+/// If no server name is configured, these settings accept any certificate from the CA. The caller
+/// must then call [`verify_host_names`], which adds a check of the name for each instance whose
+/// address is a host name. An instance with an IP address is checked only against the CA.
 pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
     let has_ca = target.files.ca.is_some();
@@ -269,6 +269,7 @@ fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportS
     });
     // The secret for the CA file comes first, and then the one for the client certificate, if any.
     let ca_secret = secrets.next();
+    let client_certificate_secret = secrets.next();
     let matchers: Vec<_> = expected_name.into_iter().map(name_matcher).collect();
     let needs_tls13 = false;
     let mut context = base_context(needs_tls13);
@@ -278,7 +279,9 @@ fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportS
         }),
         validation_context_sds_secret_config: ca_secret,
     }));
-    context.tls_certificate_sds_secret_configs.extend(secrets);
+    context
+        .tls_certificate_sds_secret_configs
+        .extend(client_certificate_secret);
     let sni = expected_name.filter(|name| !is_ip(name));
     upstream_socket(context, sni.unwrap_or_default())
 }

@@ -84,8 +84,9 @@ pub enum RolloutState {
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeKeys {
     pub version: KeysVersion,
-    /// An index that increases when this node gets the new values of a staged rollout, or when the
-    /// rollout ends. A staged rollout gives a KV change to one group of nodes after another.
+    /// The index that a blocking query sends back as `steps`, to wait for a change in the staged
+    /// rollouts. It increases when this node gets the new values of a rollout, or when the rollout
+    /// ends. `version.index` covers only changes to the stored keys.
     pub steps_index: u64,
     pub keys: Vec<KvPair>,
 }
@@ -121,9 +122,8 @@ pub struct NodeKeysWithOrigin {
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the staged rollouts whose values this version includes. A staged rollout is a
-    /// write of many keys (a push) that some nodes receive early, before it is written to the KV
-    /// store.
+    /// The ids of the pushes (writes of many keys) whose values this version includes, although
+    /// they are still being rolled out in stages and are not in the KV store yet.
     pub pushes: Vec<u64>,
 }
 
@@ -140,14 +140,12 @@ pub struct SyncStatus {
     /// The SHA-256 hash of the data that this task last delivered. A task delivers the KV values
     /// under `prefix` either by writing them to files or by passing them to a program that it runs.
     pub hash: String,
-    /// The version of the KV keys that could not be written to files or passed to the program. The
-    /// field `error` gives the reason.
+    /// The version of the KV keys that could not be written to files or passed to the program, for
+    /// the reason in `error`. Its index is 0 if no version can succeed, for example because the ACL
+    /// token may not read the keys.
     ///
-    /// - `None` means that nothing has failed. It is also used for a temporary error, because a
-    ///   retry may still succeed.
-    /// - A `KeysVersion` with index 0 means that no version can succeed, for example because the
-    ///   ACL token may not read the keys.
-    /// - Any other `KeysVersion` is the version that has failed.
+    /// `None` if there is no lasting failure. A temporary error does not count, because a retry may
+    /// still succeed.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }

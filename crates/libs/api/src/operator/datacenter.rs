@@ -38,12 +38,10 @@ pub struct DatacenterStatus {
 pub struct DatacenterReport {
     pub has_leader: bool,
     /// The name of the primary datacenter, which owns the ACL tokens, the policies and the mesh's
-    /// configuration entries.
-    ///
-    /// With ACLs enabled, the name is always given. Without ACLs, only the service mesh has a use
-    /// for a primary. So in that case the name is given only if the mesh is enabled and there is
-    /// something to report: a new primary has been promoted, or the datacenters disagree about
-    /// which one is the primary.
+    /// configuration entries. It is empty unless one of these is true:
+    /// - ACLs are enabled.
+    /// - The mesh is enabled, and a new primary has been promoted.
+    /// - The mesh is enabled, and the datacenters disagree about which one is the primary.
     pub primary: String,
     pub replication: Vec<Replication>,
     /// True if `replication` omits some KV prefixes, because the caller's token may not see them.
@@ -63,9 +61,10 @@ impl DatacenterReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replication {
-    /// The prefix of the replicated KV keys, which ends with a slash. Two special values stand for
-    /// other data: the empty string for tokens and policies, and [`MESH_ENTRIES`] for configuration
-    /// entries.
+    /// Says which data is copied:
+    /// - a prefix that ends with a slash: the KV keys below that prefix;
+    /// - the empty string: ACL tokens and policies;
+    /// - [`MESH_ENTRIES`]: configuration entries.
     pub prefix: String,
     /// The datacenter from which the data is copied.
     pub source: String,

@@ -2,6 +2,10 @@
 //! need that list, and copies of it would miss new fields. A type's `Deserialize` already knows it:
 //! this module runs it against a deserializer that records what the type asks for.
 //!
+//! A deserializer can return only the value, so it leaves the type in a `found` cell. For a struct,
+//! `open_struct` makes a cell per field, `dummy_values` has serde fill them, and `close_struct`
+//! collects them.
+//!
 //! Invariant: each field is listed once, with all its names. The structs within one schema must
 //! have different names.
 
@@ -102,14 +106,14 @@ impl<'w> TypeRecorder<'w> {
     fn open_struct(
         self,
         name: &'static str,
-        names: &'static [&'static str],
+        all_field_names: &'static [&'static str],
     ) -> Option<Vec<OpenField>> {
         self.found.set(Type::Object(name));
         if self.objects.borrow().contains_key(name) {
             return None;
         }
         self.objects.borrow_mut().insert(name, Vec::new());
-        let fields = by_field(names)
+        let fields = by_field(all_field_names)
             .into_iter()
             .map(|names| OpenField {
                 names,
@@ -237,11 +241,11 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
-        names: &'static [&'static str],
+        all_field_names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
         // The visitor deserializes a dummy value for each field, which records the field's type.
-        let fields = self.open_struct(name, names);
+        let fields = self.open_struct(name, all_field_names);
         let read = visitor.visit_map(self.dummy_values(fields.as_deref().unwrap_or_default()))?;
         self.close_struct(name, fields);
         Ok(read)
@@ -253,9 +257,9 @@ impl<'de> Deserializer<'de> for TypeRecorder<'_> {
 /// Users of the schema take the first name in a group for the field's name in the HTTP API. serde
 /// sorts the names of each field, so this works only if that name sorts before its aliases, as
 /// `SocketPath` sorts before `socket_path`.
-fn by_field(names_and_aliases: &'static [&'static str]) -> Vec<Vec<&'static str>> {
+fn by_field(all_field_names: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
-    for name in names_and_aliases {
+    for name in all_field_names {
         match fields
             .iter_mut()
             .find(|names| names.iter().any(|known| is_same_field(known, name)))

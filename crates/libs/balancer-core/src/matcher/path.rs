@@ -1,5 +1,11 @@
 //! Normalizes the different spellings of a URL path, so that none of them can bypass a rule.
 //!
+//! Each of these functions builds on the one before:
+//! 1. `recoded` changes only the percent-encoding.
+//! 2. `normalized` also resolves `.`, `..` and backslashes.
+//! 3. `canonical` also puts escapes in upper case, so that paths can be compared.
+//! 4. `readings` lists what applications might make of the canonical path.
+//!
 //! Source: RFC 3986, sections 2.3, 5.2.4 and 6.2.2.
 
 use std::borrow::Cow;
@@ -93,24 +99,21 @@ pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> 
 /// `;parameters`, decode `%2F`, merge slashes and resolve dots, and each does so in its own order.
 fn readings(path: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 6] = [
-        // This step imitates a backend that simplifies the path before it decodes `%` escapes. Such
-        // a backend drops `;parameters`, merges repeated slashes, and resolves `.` and `..`.
+        // Before decoding: a backend may simplify the path while its `%` escapes are still in
+        // place.
         |path| without_dots(&merged(&without_parameters(path))),
-        // This transformation decodes `%` escapes, which can reveal a new `;`, `/` or `..` in the
-        // path. A backend may then simplify the decoded path, so the next entries of this list drop
-        // `;parameters`, merge slashes and resolve dots once more.
+        // Decoding the `%` escapes can reveal a new `;`, `/` or `..`. So the simplifications of the
+        // path follow once more, this time one by one.
         |path| recoded(path, |byte| byte.is_ascii_graphic()),
         without_parameters,
         merged,
         without_dots,
-        // `merged` collapses repeated slashes. It is in this list twice, because a backend may do
-        // that before or after it resolves `..`, and the order matters. `/a//../b` becomes `/b` if
-        // slashes are merged first, and `/a/b` if they are merged last.
+        // Slashes are merged a second time, because a backend may do that before or after it
+        // resolves `..`. `/a//../b` becomes `/b` in the first case, and `/a/b` in the second.
         merged,
     ];
-    // `steps` lists the transformations that a backend might apply to a URL path, and a backend may
-    // skip any of them. Collect every path that could result. For each transformation, keep all
-    // paths found so far, and add the transformed version of each.
+    // A backend may skip any of the steps, so keep each path both with and without the step
+    // applied.
     let mut readings = BTreeSet::from([canonical(path)]);
     for step in steps {
         let derived: Vec<String> = readings.iter().map(|reading| step(reading)).collect();

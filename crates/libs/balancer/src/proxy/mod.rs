@@ -234,12 +234,12 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     spawn_boxed(worker.clone().close_unused());
     spawn_boxed(worker.clone().evict_idle());
 
-    // The connection that was accepted, but was still waiting for a permit when the port closed.
-    let mut unserved = None;
+    // A connection that is still waiting for a permit when the port closes is served below.
+    let mut awaiting_permit = None;
     let stop = &shared.stop;
     while let Some((stream, client)) = stop.run_until_cancelled(accept(&listener)).await {
         let Some(permit) = stop.run_until_cancelled(shared.limiter.acquire()).await else {
-            unserved = Some((stream, client));
+            awaiting_permit = Some((stream, client));
             break;
         };
         spawn_connection(&worker, stream, client, permit);
@@ -252,7 +252,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let drained = async {
         // The kernel has already accepted the connections in the backlog, and they may have sent a
         // request, so they are served too.
-        for (stream, client) in unserved.into_iter().chain(take_backlog(listener)) {
+        for (stream, client) in awaiting_permit.into_iter().chain(take_backlog(listener)) {
             spawn_connection(&worker, stream, client, shared.limiter.acquire().await);
         }
         worker.connections.close();
@@ -270,7 +270,10 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-/// Starts a task that serves one client connection.
+/// Starts a task that serves one client connection. The task first admits the client, which
+/// includes any TLS handshake, and then serves it as plain TCP or as HTTP.
+///
+/// The task owns `permit`, so the connection counts against the limit until it ends.
 fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let worker = worker.clone();
     let current = worker.current();
@@ -291,7 +294,8 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
         //
         // Both branches drop `current`, so that a long connection does not keep an outdated
         // configuration in memory after a reload.
-        let (stream, addresses, handler) = if let Some(admission) = current.rules.admission.clone()
+        let (stream, addresses, http_handler) = if let Some(admission) =
+            current.rules.admission.clone()
         {
             drop(current);
             let arrival = Arrival {
@@ -299,10 +303,20 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 addresses,
                 handshake_time_max,
             };
-            let Some(admitted) = admission.admit(arrival).await else {
+            let Some(router::Admitted {
+                stream,
+                addresses,
+                handler,
+            }) = admission.admit(arrival).await
+            else {
                 return;
             };
-            (admitted.stream, admitted.addresses, Some(admitted.handler))
+            match handler {
+                ConnectionHandler::Tcp(handler) => {
+                    return tcp::serve(handler, stream, addresses).await;
+                }
+                ConnectionHandler::Http(handler) => (stream, addresses, Some(handler)),
+            }
         } else {
             let stream = match &current.rules.tls {
                 None => Either::Left(stream),
@@ -321,15 +335,7 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 Protocol::Http => (stream, addresses, None),
             }
         };
-        let http_handler = match handler {
-            Some(ConnectionHandler::Tcp(handler)) => {
-                // This task still owns `permit`, so the connection stays counted until it ends.
-                return tcp::serve(handler, stream, addresses).await;
-            }
-            Some(ConnectionHandler::Http(handler)) => Some(handler),
-            // Without a handler, the listener's latest settings route each request.
-            None => None,
-        };
+        // Without an HTTP handler, the listener's latest settings route each request.
         connection::serve(worker, stream, addresses, permit, http_handler).await;
     });
 }

@@ -1,8 +1,10 @@
 //! The rules by which a balancer handles requests. A reload replaces them, while connections stay
 //! open.
 //!
-//! With `Rules::new`, the balancer routes by its settings. With `Rules::of_acceptor` and
-//! `Rules::of_admission`, custom code admits each connection and routes its traffic.
+//! `Rules` works in one of two modes:
+//! - After `Rules::new`, the settings decide about TLS and routing.
+//! - After `Rules::of_admission`, custom code (an `Admission`) admits each connection and routes
+//!   its traffic. `Rules::of_acceptor` selects the same mode for code that implements `Acceptor`.
 
 use std::io;
 use std::sync::Arc;
@@ -56,7 +58,7 @@ impl Rules {
     /// Fails if `instance_server_name` is not a valid server name.
     pub fn new(
         mut settings: LoadBalancer,
-        tls: &TlsConfigs,
+        tls_configs: &TlsConfigs,
         own_place: Instance,
     ) -> io::Result<(Rules, mpsc::Receiver<Instances>)> {
         for route in settings
@@ -83,11 +85,11 @@ impl Rules {
 
         let protocol = settings.protocol;
         let server_name = &*settings.instance_server_name;
-        let client_config = tls.of_instances.as_ref();
+        let client_config = tls_configs.of_instances.as_ref();
         let instance_tls =
             client_config.map(|config| InstanceTls::new(config, protocol, server_name));
         let rules = Rules {
-            tls: tls
+            tls: tls_configs
                 .of_clients
                 .as_ref()
                 .map(|config| tls::acceptor(config, protocol)),
@@ -101,8 +103,8 @@ impl Rules {
 
     /// Limits how long each TLS connection to an instance is used.
     pub fn set_instance_lifetimes(&mut self, lifetimes: LifetimeSource) {
-        if let Some(tls) = &mut self.instance_tls {
-            tls.lifetimes = Some(lifetimes);
+        if let Some(instance_tls) = &mut self.instance_tls {
+            instance_tls.lifetimes = Some(lifetimes);
         }
     }
 

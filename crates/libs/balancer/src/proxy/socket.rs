@@ -167,12 +167,12 @@ impl Socket {
     }
 
     /// Returns true if writes are blocked, and the client has read nothing for too long.
-    fn is_stalled(&self, pause: Duration) -> bool {
+    fn is_stalled(&self, since_sent: Duration) -> bool {
         self.is_blocked
             && self
                 .pause_limit
                 .as_ref()
-                .is_some_and(|limit| limit.is_over(pause))
+                .is_some_and(|limit| limit.is_over(since_sent))
     }
 
     /// Records the result of a write, and starts the timer that checks on the peer. Returns
@@ -185,7 +185,16 @@ impl Socket {
         if let Poll::Ready(Ok(bytes)) = written {
             self.observer.count_written(bytes);
         }
-        self.is_blocked = written.is_pending();
+        if written.is_pending() {
+            return self.poll_blocked(context).map(Err);
+        }
+        self.is_blocked = false;
+        self.start_peer_check(context);
+        written
+    }
+
+    /// Starts the timer that checks on the peer, unless it is running.
+    fn start_peer_check(&mut self, context: &mut Context<'_>) {
         if self.peer_check.is_none() {
             let mut peer_check = Box::pin(sleep(self.check_interval()));
             // Polling the new timer registers the task's waker. A read that is already pending
@@ -193,13 +202,17 @@ impl Socket {
             let _ = peer_check.as_mut().poll(context);
             self.peer_check = Some(peer_check);
         }
-        if !self.is_blocked {
-            return written;
-        }
+    }
+
+    /// Records that sending cannot proceed. Stays pending unless the connection has failed, for
+    /// example because the peer is dead or has stopped reading for too long.
+    fn poll_blocked(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        self.is_blocked = true;
+        self.start_peer_check(context);
         if let Some(lifetime) = &self.lifetime {
             lifetime.wake_writer_at_end(context.waker());
         }
-        self.poll_failure(context).map(Err)
+        self.poll_failure(context)
     }
 }
 
@@ -338,9 +351,7 @@ impl AsyncWrite for Socket {
             if let Some(unsent_check) = &mut self.unsent_check
                 && unsent_check.as_mut().poll(context).is_pending()
             {
-                // The socket still has unsent data. Treat this like a blocked write: `after_write`
-                // stays pending, but fails if the peer is dead or has stopped reading for too long.
-                return self.after_write(Poll::Pending, context).map_ok(drop);
+                return self.poll_blocked(context).map(Err);
             }
             let peer = self.observer.peer();
             if !peer.has_unsent {

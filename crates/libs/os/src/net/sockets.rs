@@ -133,8 +133,11 @@ pub fn canonical(mut address: SocketAddr) -> SocketAddr {
 }
 
 /// Calls `open` for `address`, but prefers a dual-stack socket at `::` if the address is `0.0.0.0`.
-/// IPv4 is then required, and IPv6 is optional: the system may lack IPv6, or another program may
-/// use the port for it.
+/// That takes up to three steps:
+/// 1. Open and close an IPv4 socket as a test, because IPv4 is required.
+/// 2. Open the dual-stack socket.
+/// 3. If that fails, open IPv4 alone. The system may lack IPv6, or another program may use the port
+///    for it.
 fn with_both_families<T>(
     address: SocketAddr,
     open: impl Fn(SocketAddr) -> io::Result<T>,
@@ -214,12 +217,13 @@ fn bind_alone(
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             // `is_served` connects to the port, to tell a listener from lingering connections.
             // Close this trial socket first, or it could get that connection.
-            drop(bind(WITH_REUSE)?);
+            let trial_socket = bind(WITH_REUSE)?;
+            drop(trial_socket);
             if is_served() {
-                Err(error)
-            } else {
-                bind(WITH_REUSE)
+                return Err(error);
             }
+            // Only lingering connections use the port, so it is safe to share.
+            bind(WITH_REUSE)
         }
         Err(error) => Err(error),
     }

@@ -2,11 +2,11 @@
 //! program alone is not enough: a shell may exit before its children, and does not forward signals.
 //!
 //! `Tracking` finds those processes in one of two ways, which also decides who gets a Ctrl-C:
-//!
 //! - `Groups`, the usual way: the program gets a process group of its own. If it reads the
-//!   terminal, that group moves to the foreground, and Ctrl-C no longer reaches this process.
+//!   terminal, that group moves to the foreground, and only it gets Ctrl-C (`hides_interrupts`).
+//!   Its exit status then reveals the key: `was_interrupted` guesses, and `interrupt` is strict.
 //! - `Descendants`, for a program that reads the terminal in an ordinary Linux build
-//!   (`linux_forms`): the program stays in this process's group, so Ctrl-C reaches both.
+//!   (`linux_forms`): it stays in this process's group, so both get Ctrl-C (`shares_interrupts`).
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -117,7 +117,7 @@ impl Processes {
         if let Some(loan) = self.loan() {
             loan.end();
         }
-        while self.poll() {
+        while self.forward_signals_and_check_running() {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -200,7 +200,7 @@ impl Processes {
     ///
     /// This also delivers a SIGINT or SIGTERM to each process group whose parent was expected to
     /// forward that signal, but has exited.
-    fn poll(&self) -> bool {
+    fn forward_signals_and_check_running(&self) -> bool {
         match &self.tracking {
             Tracking::Groups(groups, _) => groups.poll(),
             #[cfg(linux_forms)]
@@ -236,7 +236,7 @@ mod tests {
         let group = Pid::from_raw(child.id().unwrap().cast_signed()).unwrap();
         let status = child.wait().await.unwrap();
         assert!(!processes.was_interrupted(status), "it has no terminal");
-        assert!(processes.poll() && group_exists(group));
+        assert!(processes.forward_signals_and_check_running() && group_exists(group));
         processes.send(Signal::KILL);
         timeout(Duration::from_secs(10), processes.ended())
             .await

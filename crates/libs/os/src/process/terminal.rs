@@ -156,9 +156,12 @@ impl Job {
     async fn run_job_control(mut self, mut signals: JobSignals) {
         loop {
             let stop = tokio::select! {
+                // The child program may have been stopped.
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
+                // This process itself has been asked to stop.
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
                 () = sleep(GROUP_SCAN_INTERVAL) => {
+                    // Record the child's new process groups while they can still be traced to it.
                     self.groups.note();
                     None
                 }
@@ -178,8 +181,9 @@ impl Job {
         self.wants_terminal |= has_tried_terminal;
         let is_terminal_available =
             is_in_foreground(getpgrp()) || is_in_foreground(self.first_group);
-        let can_continue = has_tried_terminal && is_terminal_available;
-        if !can_continue {
+        let only_needs_terminal = has_tried_terminal && is_terminal_available;
+        if !only_needs_terminal {
+            // This blocks until the user's shell continues this process.
             self.suspend(stop);
         }
         self.resume();

@@ -75,9 +75,9 @@ pub struct Keepers {
     /// They are not updated while this agent knows of no server, because an outage that hides the
     /// servers from gossip may hide those agents too.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The credentials with which this agent authenticates when it fetches service instances from
-    /// other agents, or serves instances to them. `None` if no server has issued any, or if they
-    /// were withdrawn.
+    /// The credentials with which this agent authenticates to other agents when it fetches or
+    /// serves service instances: its certificate, and a `note` in which a server vouches for it.
+    /// `None` if no server has issued any, or if they were withdrawn.
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
@@ -105,10 +105,9 @@ impl Keepers {
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
-            // `keepers` lists all agents that store services for others. Ask only the few to which
-            // this service is assigned.
-            let holder_names = holders(service, keepers.keys().map(String::as_str));
-            let addresses = holder_names
+            // Ask only the few keepers to which this service is assigned, which `holders` selects.
+            let assigned_keepers = holders(service, keepers.keys().map(String::as_str));
+            let addresses = assigned_keepers
                 .into_iter()
                 .filter_map(|name| keepers.get(name));
             let answers =
@@ -116,8 +115,9 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // `round` was put in the cache before the replies arrived. It is about to hold the
-            // instances in `newest`, so insert it again to make the cache count their memory.
+            // Insert `round` again, so that the cache counts the memory of the instances in
+            // `newest`. A newer round is not expected there yet: the requests end after
+            // `ASK_TIME_MAX`, well within `ASK_INTERVAL`.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest

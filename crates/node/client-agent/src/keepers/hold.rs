@@ -104,6 +104,8 @@ impl Keeper {
                     for topic in held.iter() {
                         views.want(now, topic.clone(), &caller);
                     }
+                    // This affects only the views of the agent's current ACL token. Those of an
+                    // earlier token are no longer renewed, and expire once they are idle.
                     for topic in held_before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }

@@ -1,6 +1,5 @@
 //! Keepers: client agents that store services for other agents to use while no server is reachable.
-//! Every agent has a `Keepers`, with which it asks them. Only a keeper has a `Keeper`, which
-//! serves.
+//! Every agent asks them through its `Keepers`. Only a keeper also has a `Keeper`, which answers.
 //!
 //! Nobody has to trust a keeper. Servers sign each list of instances (a `Seal`), and a `Note` for
 //! each agent that may take part. Two agents connect over TLS with self-signed certificates, and
@@ -60,10 +59,11 @@ pub struct KeeperConfig {
     pub listener: Option<TcpListener>,
 }
 
-/// Tracks the live keepers (client agents that store services for others to use during a server
-/// outage), and renews this agent's credentials for connecting to them. If this agent is a keeper
-/// itself, also caches the instances of the services that are assigned to it, and sends them to the
-/// agents that ask.
+/// Runs this agent's tasks for keepers, the client agents that store services for others to use
+/// during a server outage:
+/// - `follow_pool` tracks the live keepers.
+/// - `renew_credentials` renews this agent's credentials for connecting to them.
+/// - If this agent is a keeper itself, `Keeper` stores and serves the services assigned to it.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -87,16 +87,15 @@ pub(super) async fn run(
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        // With the saved credentials, this agent can fetch service instances from other agents even
-        // if it restarts during a server outage. Expired credentials do no harm here, because the
-        // peer checks the expiry time on each connection.
+        // With the saved credentials, this agent can ask keepers for service instances even if it
+        // restarts during a server outage. Expired credentials do no harm here, because the peer
+        // checks the expiry time on each connection.
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // True once this agent, or one that it has seen in the gossip pool, offers to store services
-    // for others. Until then, this agent does not ask a server for the credentials that fetching or
-    // serving those services requires.
-    let has_keepers = watch::Sender::new(is_keeper);
+    // An agent asks a server for credentials only once it is a keeper, or has seen a keeper in the
+    // gossip pool.
+    let needs_credentials = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
             let keeper = Keeper {
@@ -110,22 +109,28 @@ pub(super) async fn run(
         agent,
         store,
         keepers,
-        has_keepers.subscribe(),
+        needs_credentials.subscribe(),
         tokens.clone(),
         data_dir.clone(),
     );
-    let following = follow_pool(keepers, &store.link.dialer, members, &has_keepers, data_dir);
+    let following = follow_pool(
+        keepers,
+        &store.link.dialer,
+        members,
+        &needs_credentials,
+        data_dir,
+    );
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool for live agents that store services for others, and puts their addresses
-/// in `keepers.living`. The last non-empty list also goes to `keepers.remembered` and to disk, as a
-/// fallback for when gossip shows no such agent.
+/// Watches the gossip pool for live keepers, and puts their addresses in `keepers.living`. The last
+/// non-empty list also goes to `keepers.remembered` and to disk, as a fallback for when gossip
+/// shows no keeper.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
     mut members: watch::Receiver<Members>,
-    has_keepers: &watch::Sender<bool>,
+    needs_credentials: &watch::Sender<bool>,
     data_dir: Option<PathBuf>,
 ) {
     let Dialer {
@@ -149,18 +154,18 @@ async fn follow_pool(
             cluster_id,
         );
         if !living.is_empty() {
-            has_keepers.send_if_modified(|has_keepers| {
-                let is_first_keeper = !*has_keepers;
-                *has_keepers = true;
+            needs_credentials.send_if_modified(|needs_credentials| {
+                let is_first_keeper = !*needs_credentials;
+                *needs_credentials = true;
                 is_first_keeper
             });
         }
         let living = Arc::new(living);
         keepers.living.store(living.clone());
 
-        // An outage that hides the servers from gossip may also hide the agents that store services
-        // for others, just when their addresses are needed. So update the remembered addresses only
-        // while this agent knows of a server.
+        // An outage that hides the servers from gossip may also hide the keepers, just when their
+        // addresses are needed. So update the remembered addresses only while this agent knows of a
+        // server.
         let has_server = !own_cluster.borrow().servers.is_empty();
         if has_server && !living.is_empty() {
             let previous = keepers.remembered.swap(living.clone());
@@ -178,21 +183,20 @@ async fn follow_pool(
     }
 }
 
-/// Periodically asks a server for new credentials, which agents need in order to fetch cached
-/// service instances from each other. Starts only once some agent in the gossip pool offers to
-/// serve such instances.
+/// Periodically asks a server for new credentials, with which agents and keepers authenticate to
+/// each other. Starts only once `needs_credentials` is true.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
     keepers: &Keepers,
-    mut has_keepers: watch::Receiver<bool>,
+    mut needs_credentials: watch::Receiver<bool>,
     mut tokens: watch::Receiver<AgentTokens>,
     data_dir: Option<PathBuf>,
 ) {
     let mut has_logged_refusal = false;
     // The wait cannot fail, because `run` holds the sender for longer than this function runs.
-    let _ = has_keepers
-        .wait_for(|has_keepers| *has_keepers)
+    let _ = needs_credentials
+        .wait_for(|needs_credentials| *needs_credentials)
         .await
         .map(drop);
     loop {

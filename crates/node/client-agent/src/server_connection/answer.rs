@@ -45,16 +45,13 @@ impl ReceivedAnswer {
 
     /// Turns a failure reply into an `Err`.
     ///
-    /// The agent may resend a request to a second server if the first one does not answer.
-    /// `is_uncertain` means that it has done so, and that the server that did not send this reply
-    /// may have applied the request, or may still do so. A failure then becomes `LeadershipLost`,
-    /// which tells the caller that the outcome is unknown.
-    ///
-    /// A server can also refuse a write because its datacenter is not the primary. With
-    /// `is_uncertain`, that refusal becomes `LeadershipLost` too. The caller would otherwise send
-    /// the write on to the primary, although the silent server may still hold it. If that server's
-    /// datacenter became the primary in the meantime, the write would be applied twice.
+    /// `is_uncertain` means that the request was sent to two servers, and the silent one may have
+    /// applied it, or may still do so. A rejection by the other server then proves nothing. So it
+    /// becomes `LeadershipLost`, the error that tells the caller that the outcome is unknown.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
+        // A server also rejects a write if its datacenter is not the primary, and the caller then
+        // sends it on to the primary. That is unsafe while a silent server may hold the write: if
+        // that server's datacenter became the primary, the write would be applied twice.
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {
             return Err(ClusterError::LeadershipLost);

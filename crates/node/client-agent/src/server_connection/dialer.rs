@@ -113,7 +113,7 @@ impl Dialer {
             // Record every error, because it may hold the relaying server's explanation.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
-                self.record_refusal(format!("cannot use the server {address}: {error}"));
+                self.record_why_no_server(format!("cannot use the server {address}: {error}"));
             }
             return opened;
         }
@@ -123,7 +123,7 @@ impl Dialer {
             Err(error) => {
                 // Record only a refusal. "No leader" errors report unreachable servers anyway.
                 if error.kind() == ErrorKind::PermissionDenied {
-                    self.record_refusal(format!("cannot use the server {address}: {error}"));
+                    self.record_why_no_server(format!("cannot use the server {address}: {error}"));
                 }
                 return Err(error);
             }
@@ -131,7 +131,7 @@ impl Dialer {
         let no_hop = None;
         if let Some(reason) = greet(&mut connection.stream, &self.greeting, no_hop).await? {
             tracing::error!(%address, "the server refuses this agent: {reason}");
-            self.record_refusal(format!("the server {address} refuses this agent: {reason}"));
+            self.record_why_no_server(format!("the server {address} refuses this agent: {reason}"));
             return Err(io::Error::other(reason));
         }
 
@@ -144,14 +144,14 @@ impl Dialer {
         {
             let reason =
                 format!("the server {address} does not have the data of this agent's cluster");
-            self.record_refusal(reason.clone());
+            self.record_why_no_server(reason.clone());
             self.foreign_server.send_replace(Some(address));
             return Err(io::Error::other(reason));
         }
         Ok(connection)
     }
 
-    fn record_refusal(&self, reason: String) {
+    fn record_why_no_server(&self, reason: String) {
         *lock(&self.refusal) = Some(reason);
     }
 
@@ -193,7 +193,7 @@ impl Dialer {
             {
                 return connection;
             }
-            self.record_refusal(NO_RELAY_ANSWERS.to_owned());
+            self.record_why_no_server(NO_RELAY_ANSWERS.to_owned());
             sleep(RELAY_RETRY_PAUSE).await;
         }
     }
@@ -217,19 +217,25 @@ impl Dialer {
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
 
         let mut last_refusal = None;
-        // This placeholder is never returned, because `servers` is not empty.
-        let mut last_failure = NoCertificate::Other(String::new());
+        let mut last_failure = None;
         for address in servers {
-            match self.ask_for_certificate(address, request).await {
-                Ok(Ok(certificate)) => return Ok(certificate),
-                Ok(Err(reason)) => {
-                    last_refusal = Some(NoCertificate::decode_refusal(address, reason))
+            let reply = match self.ask_for_certificate(address, request).await {
+                Ok(reply) => reply,
+                Err(error) => {
+                    last_failure = Some(NoCertificate::Unusable(address, error.to_string()));
+                    continue;
                 }
-                Err(error) => last_failure = NoCertificate::Unusable(address, error.to_string()),
+            };
+            match reply {
+                Ok(certificate) => return Ok(certificate),
+                Err(reason) => last_refusal = Some(NoCertificate::decode_refusal(address, reason)),
             }
         }
-        let error = last_refusal.unwrap_or(last_failure);
-        self.record_refusal(format!("this agent cannot get a certificate: {error}"));
+        // One of the two errors is set, because `servers` is not empty.
+        let error = last_refusal
+            .or(last_failure)
+            .unwrap_or(NoCertificate::Other(String::new()));
+        self.record_why_no_server(format!("this agent cannot get a certificate: {error}"));
         Err(error)
     }
 

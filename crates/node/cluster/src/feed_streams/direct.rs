@@ -1,6 +1,5 @@
-//! Sends a batch of changes straight to the connections of many subscribers (*readers*), such as
-//! client agents, without waking the task of each. Waking 1,000 tasks costs as much as sending
-//! their packets.
+//! Sends a batch of changes straight to the connections of many *readers*, such as client agents,
+//! without waking the task of each. Waking 1,000 tasks costs as much as sending their packets.
 //!
 //! A reader that is up to date adds itself to a list, with its *position* in the stream of changes,
 //! and sleeps. It is woken only for a batch that is long, does not continue from its position, or
@@ -17,37 +16,37 @@ use tribune_state::feed::{Batch, BatchReuse, Position};
 
 use crate::shared_answer::Rows;
 
-/// The task that sends a batch of changes to many subscribers yields to other tasks after this many
-/// subscribers.
+/// The task that sends a batch of changes to many readers yields to other tasks after this many
+/// readers.
 const READERS_PER_TURN: usize = 64;
 
-/// A function that writes an encoded batch of data changes to one subscriber's connection, without
+/// A function that writes an encoded batch of data changes to one reader's connection, without
 /// waiting. It returns false, and writes nothing, if it cannot start to write at once, for example
 /// because the connection is busy.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The subscribers that are asleep while they wait for changes. One shared task writes new changes
-/// straight to their connections, which is cheaper than waking the task of each subscriber.
+/// The readers that are asleep while they wait for changes. One shared task writes new changes
+/// straight to their connections, which is cheaper than waking the task of each reader.
 #[derive(Default)]
 pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// The subscriber's task sleeps until this sender is dropped. Meanwhile, `DirectReaders` writes
-    /// new changes to the subscriber's connection, which saves waking the task. When it cannot do
+    /// The reader's task sleeps until this sender is dropped. Meanwhile, `DirectReaders` writes
+    /// new changes to the reader's connection, which saves waking the task. When it cannot do
     /// that, for example because the connection is busy, it sets this field to `None`. The task
     /// then wakes up and writes the changes itself.
     waker: Option<oneshot::Sender<()>>,
 }
 
-/// A guard that keeps a subscriber registered in `DirectReaders`. While it is registered, a
+/// A guard that keeps a reader registered in `DirectReaders`. While it is registered, a
 /// background task writes new changes straight to its connection. Dropping the guard unregisters
-/// the subscriber, and advances its `position` past the changes that were written.
+/// the reader, and advances its `position` past the changes that were written.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
-    /// The key under which this subscriber to data changes is registered in `DirectReaders`. It is
-    /// needed to remove the entry when this guard is dropped.
+    /// The number under which this reader is registered in `DirectReaders`. It is needed to remove
+    /// the entry when this guard is dropped.
     number: u64,
     position: &'a mut Position,
     woken: oneshot::Receiver<()>,
@@ -58,11 +57,11 @@ impl DirectReaders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a subscriber that is waiting for changes to the cluster's data. While it is
+    /// Registers a reader that is waiting for changes to the cluster's data. While it is
     /// registered, each new batch of changes is passed to `send_now`, which writes the batch to the
-    /// subscriber's connection. That saves waking the subscriber's task.
+    /// reader's connection. That saves waking the reader's task.
     ///
-    /// The subscriber stays registered until the returned guard is dropped.
+    /// The reader stays registered until the returned guard is dropped.
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let (waker, woken) = oneshot::channel();
         let mut readers = self.lock();
@@ -83,11 +82,11 @@ impl DirectReaders {
         }
     }
 
-    /// Passes `batch`, the changes after the position `from`, to each registered subscriber that
-    /// does not have them yet. The task of such a subscriber is asleep, waiting for changes.
+    /// Passes `batch`, the changes after the position `from`, to each registered reader that
+    /// does not have them yet. The task of such a reader is asleep, waiting for changes.
     ///
-    /// If possible, the batch is written straight to the subscriber's connection, and the task
-    /// sleeps on. If the batch is long, the subscriber has missed earlier changes, or its
+    /// If possible, the batch is written straight to the reader's connection, and the task
+    /// sleeps on. If the batch is long, the reader has missed earlier changes, or its
     /// connection is busy, the task is woken to send the changes itself.
     pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
         let Some(last_number) = self.lock().last_key_value().map(|(number, _)| *number) else {
@@ -99,6 +98,8 @@ impl DirectReaders {
             None
         };
 
+        // Between turns, a new reader may take the number of one that has left. Offering it the
+        // batch is harmless, because each reader's own position decides what it is sent.
         let mut next_number = 0;
         while next_number <= last_number {
             let numbers = next_number..=last_number;
@@ -111,12 +112,12 @@ impl DirectReaders {
         }
     }
 
-    /// Writes a batch of changes to the connections of up to `READERS_PER_TURN` subscribers. Where
-    /// that is not possible, for example because a connection is busy, this wakes the subscriber's
+    /// Writes a batch of changes to the connections of up to `READERS_PER_TURN` readers. Where
+    /// that is not possible, for example because a connection is busy, this wakes the reader's
     /// own task to send the batch.
     ///
-    /// `numbers` is the range of subscriber ids to visit. Returns the last id visited, or `None` if
-    /// the range has no subscriber.
+    /// `numbers` is the range of readers to visit. Returns the last number visited, or `None` if
+    /// the range has no reader.
     fn offer_one_turn(
         &self,
         numbers: RangeInclusive<u64>,
@@ -140,8 +141,8 @@ impl DirectReaders {
 }
 
 impl SleepingReader {
-    /// Writes a batch of changes straight to this subscriber's connection. If that is not possible,
-    /// wakes the subscriber's task so that it handles the changes itself. `short_bytes` is the
+    /// Writes a batch of changes straight to this reader's connection. If that is not possible,
+    /// wakes the reader's task so that it handles the changes itself. `short_bytes` is the
     /// encoded batch, or `None` if the batch cannot be sent directly.
     fn offer(&mut self, from: Position, batch: &Batch, short_bytes: Option<&[u8]>) {
         let is_asleep = self.waker.is_some();
@@ -162,7 +163,7 @@ impl SleepingReader {
         }
     }
 
-    /// Wakes the task that serves this subscriber, by dropping the sender that the task waits on.
+    /// Wakes the task that serves this reader, by dropping the sender that the task waits on.
     fn wake(&mut self) {
         self.waker = None;
     }

@@ -1,7 +1,8 @@
 //! Serves an HTTP/1.0 or HTTP/1.1 client, using hyper.
 //!
 //! hyper owns the client's socket, so the requests tell the connection what they are doing through
-//! a shared `Http1Link`. An `Exchange` observes one request, and is told how its response goes.
+//! a shared `Http1Link`. An `Exchange` observes one request, and is told how its response goes. The
+//! client's `probe` reports the state of its socket, and its `cut` closes the connection at once.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -9,6 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -68,6 +70,8 @@ pub async fn serve(
         answer(worker.clone(), open, request)
     });
     let mut server = Builder::new();
+    // hyper's timeout for headers is off. `until_end` closes the connection if the client sends no
+    // request for `idle_timeout`.
     server
         .header_read_timeout(None)
         .max_buf_size(limits.max_header_bytes as usize);
@@ -77,15 +81,16 @@ pub async fn serve(
         server.max_headers(limits.max_headers as usize);
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
-    let shut_down = UpgradeableConnection::graceful_shutdown;
+    let begin_shutdown = UpgradeableConnection::graceful_shutdown;
+    let is_delivering = |_since_shutdown: Duration| link.is_busy();
     // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
     // request that it cannot retry. Instead, `answer` adds `Connection: close` to the next
     // response.
     let never_retired = pending();
     until_end(
         connection,
-        shut_down,
-        |_| link.is_busy(),
+        begin_shutdown,
+        is_delivering,
         never_retired,
         worker,
         client,
@@ -204,7 +209,8 @@ impl Body for ClientBody {
             exchange,
             ..
         } = &mut *self;
-        // Only the request's observer needs to know whether the client has closed.
+        // `has_ended` tells whether the client has closed its sending side. Only the request's
+        // observer (`exchange`) needs to know that.
         let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,

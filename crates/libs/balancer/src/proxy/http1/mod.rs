@@ -44,8 +44,9 @@ pub struct Http1 {
     /// Monitors the socket, for example to learn that it has become too old for new requests.
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
-    /// The sending half of the connection. It is `None` while a request is being written, after a
-    /// write has failed, and once a client's half-close has been passed on to the instance.
+    /// The sending half of the connection, or `None` if no request can be sent now. `send` takes
+    /// the writer out, and puts it back once the whole request is written. It is gone for good
+    /// after a failed write, or once a client's half-close has been passed on to the instance.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
@@ -135,6 +136,8 @@ impl Http1 {
             return reader.head(request, on_interim, on_wait).await;
         }
 
+        // The upload of the body may outlive this call, so it owns the writer, and puts it back
+        // into the slot itself.
         let writer_slot = Rc::clone(writer_slot);
         let mut body = request.body().clone();
         let mut upload = Box::pin(async move {
@@ -146,7 +149,8 @@ impl Http1 {
                 // clients read the response only after they have sent everything.
                 Err(Http1Error::Io(_)) => loop {
                     let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
-                    if !matches!(frame, Some(Ok(_))) {
+                    let has_more = matches!(frame, Some(Ok(_)));
+                    if !has_more {
                         break;
                     }
                 },
@@ -230,7 +234,8 @@ fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>)
 }
 
 impl Drop for Http1 {
-    /// Aborts the upload of the request, unless the instance has sent its complete response.
+    /// Aborts the upload of the request if the response is incomplete. An instance may send its
+    /// whole response before it has the request's body, and the upload's task then runs on.
     fn drop(&mut self) {
         let is_response_complete = self.bytes_left() == Some(0);
         if !is_response_complete {

@@ -1,8 +1,9 @@
 //! Reads the HTTP/1 responses of an instance: first a head, and then the frames of its body.
 //!
-//! Each read goes into `buffer`, and its bytes then move to `unread`, from which the parsers take
-//! them. Bytes that the parsers cannot use yet move back to `buffer`, so that the next read is
-//! appended to them.
+//! The parsers take their bytes from `unread`. If they need more, `poll_more` moves the leftover to
+//! `buffer`, appends a read to it, and moves everything back. So `buffer` holds bytes only during a
+//! read, which is in the middle of a message. `is_open` and `rest` are for use after a message, and
+//! need to look only at `unread`.
 //!
 //! Invariant: at most `max_header_bytes` bytes wait to be parsed.
 
@@ -103,6 +104,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
                 polled
             });
             read_more.await?;
+            // `take` empties the headers of `request`, to reuse their memory for the response.
             while let Some(head) = head::take(&mut self.unread, request, self.fields_max)? {
                 match head {
                     Head::Final {

@@ -48,7 +48,7 @@ pub struct PacedFrames<S> {
     inspected_bytes: usize,
     /// How many bytes of the current frame's payload have not been inspected yet. The header of the
     /// next frame comes after them.
-    payload_bytes: usize,
+    payload_bytes_left: usize,
     /// How many frames have been inspected since the task last yielded.
     frames_in_turn: usize,
     peer: Arc<Peer>,
@@ -132,10 +132,10 @@ impl<S> PacedFrames<S> {
         let unread = prefix.into();
         // Treat the client's connection preface as a payload, so that it is not parsed as a frame
         // header.
-        let payload_bytes = PREFACE.len();
+        let payload_bytes_left = PREFACE.len();
         PacedFrames {
             unread,
-            payload_bytes,
+            payload_bytes_left,
             ..PacedFrames::of_server(stream)
         }
     }
@@ -147,7 +147,7 @@ impl<S> PacedFrames<S> {
             stream,
             unread,
             inspected_bytes: 0,
-            payload_bytes: 0,
+            payload_bytes_left: 0,
             frames_in_turn: 0,
             peer,
         }
@@ -174,26 +174,28 @@ impl<S> PacedFrames<S> {
                 return;
             };
             // A frame's header has the payload's length (3 bytes), the frame's type (1), its flags
-            // (1) and its stream id (4). Each `return` below waits for more of the payload.
+            // (1) and its stream id (4).
             let length = (&header[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
-            match header {
+            let [_, _, _, kind, flags, ..] = header;
+            // Each `return` below waits for more of the payload.
+            match *kind {
                 // An empty DATA frame without flags has no effect, but h2 mistakes many of them for
                 // an attack. So change its type to one that h2 skips.
-                [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
+                DATA if length == 0 && *flags == 0 => *kind = IGNORED,
                 // The whole SETTINGS payload must be buffered to be read. So only frames under 256
                 // bytes are inspected, which is ample for real settings.
-                [0, 0, _, SETTINGS, ..] => match after_header.get(..length) {
+                SETTINGS if length < 256 => match after_header.get(..length) {
                     Some(payload) => self.peer.record_settings(payload),
                     None => return,
                 },
                 // The payload of GOAWAY starts with the id of the last stream that was accepted.
-                [_, _, _, GOAWAY, ..] if length >= 4 => match after_header.first_chunk() {
+                GOAWAY if length >= 4 => match after_header.first_chunk() {
                     Some(last_stream_id) => self.peer.record_go_away(*last_stream_id),
                     None => return,
                 },
                 _ => {}
             }
-            self.payload_bytes = length;
+            self.payload_bytes_left = length;
             self.inspected_bytes += FRAME_HEADER_BYTES;
             self.frames_in_turn += 1;
         }
@@ -202,9 +204,9 @@ impl<S> PacedFrames<S> {
     /// Advances `inspected_bytes` past as much of the current frame's payload as has arrived.
     fn skip_payload(&mut self) {
         let uninspected_bytes = self.unread.len() - self.inspected_bytes;
-        let skipped_bytes = self.payload_bytes.min(uninspected_bytes);
+        let skipped_bytes = self.payload_bytes_left.min(uninspected_bytes);
         self.inspected_bytes += skipped_bytes;
-        self.payload_bytes -= skipped_bytes;
+        self.payload_bytes_left -= skipped_bytes;
     }
 }
 
@@ -216,6 +218,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.inspect_frames();
+        // h2 gets only inspected bytes. If there are none, either the turn is over or more bytes
+        // must arrive.
         while this.inspected_bytes == 0 {
             if this.frames_in_turn == FRAMES_PER_TURN {
                 // Let other tasks run, and ask to be polled again right after them.

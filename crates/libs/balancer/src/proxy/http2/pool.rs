@@ -118,16 +118,17 @@ impl Pool {
                         .start_opening(dialer.clone(), address.to_owned())
                 })
                 .clone();
-            let opened = opening
+            let opened: Option<Opened> = opening
                 .wait_for(Option::is_some)
                 .await
                 .ok()
                 .and_then(|opened| opened.clone());
-            // There is no result if the task that opens the connection was dropped.
-            let Some(result) = opened else {
-                return Err(closed());
+            let new_connection = match opened {
+                Some(Ok(connection)) => connection,
+                Some(Err(error)) => return Err(error),
+                // The task that opens the connection was dropped.
+                None => return Err(closed()),
             };
-            let new_connection = result?;
             // The new connection may have closed again already, and been dropped from the pool.
             let is_open = new_connection
                 .upgrade()
@@ -198,8 +199,10 @@ impl Connection {
             // clients share this connection, and one client's errors would close it for all.
             builder.max_local_error_reset_streams(None);
             let (sender, mut connection) = builder.handshake(frames).await?;
-            // The stream limit starts at 0, so a higher one shows that the SETTINGS frame has
-            // arrived. It is an error if the connection ends before that, even cleanly.
+            // Drive the connection until the instance's SETTINGS frame has arrived. The stream
+            // limit starts at 0, so a higher one shows that it has. The connection's future is
+            // ready only when the connection has ended, which is an error this early, even if it
+            // ends cleanly.
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {
                 Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
                 Poll::Ready(Ok(())) => Poll::Ready(Err(h2::Error::from(Reason::PROTOCOL_ERROR))),

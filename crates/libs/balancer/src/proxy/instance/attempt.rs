@@ -1,13 +1,13 @@
 //! Sends a request to one instance, and determines whether it is safe to retry after a failure.
 //!
 //! A retry is safe if the instance did not receive the request or has not started to process it, or
-//! if the request is idempotent. A request is never retried after a timeout, because an instance
-//! that is merely slow still processes it.
+//! if the request is idempotent. A timeout is never retried, because a slow instance still
+//! processes the request. Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
 //!
-//! A `SendError` or `ConnectError` says what happened. It becomes a `Cause`, which decides about
-//! retries and the client's status, and a `RequestResult`, which says whether the instance is to
-//! blame. A `Failure` is what the request's observer is told.
-//! Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
+//! A `SendError` or `ConnectError` says what happened. Three verdicts are derived from it:
+//! - `Cause`: may the request be retried, and which status does the client get?
+//! - `RequestResult`: is the instance to blame?
+//! - `Failure`: what is the request's observer told?
 
 use std::time::Duration;
 
@@ -84,7 +84,8 @@ impl Attempt<'_> {
                 // handshake.
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
-            if is_reused && !wants_http2 {
+            let is_reused_http1 = is_reused && !wants_http2;
+            if is_reused_http1 {
                 if is_idempotent {
                     // Let this thread's other tasks finish their reads first. Writing one after
                     // another is faster than alternating between reads and writes.
@@ -114,10 +115,13 @@ impl Attempt<'_> {
             if self.has_client_half_closed() {
                 return Err(SendError::Client("the client has closed its side".into()).into());
             }
+            if !body.can_restart() {
+                return Err(error.into());
+            }
+
             // Choose the connection for the next try. `None` means that a new one is opened.
             let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
-                error if !body.can_restart() => return Err(error.into()),
                 // The instance sent GOAWAY without processing this request. A limit on these
                 // retries would fail a burst of requests to an instance that takes only a few on
                 // each connection. They make progress, because `GoneAway` means that the instance

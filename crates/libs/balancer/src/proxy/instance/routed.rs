@@ -1,12 +1,11 @@
-//! Finds the connection pools that may carry a request. There are separate pools:
-//! - for the services of the balancer's own settings (its `Rules`);
-//! - for each `Family`, a group of backends that share their settings and connections;
-//! - for each client whose backend needs a *preamble*: bytes at the start of a connection that
-//!   identify the client, such as a PROXY protocol header.
-//!
-//! An `Upstreams` is one set of pools, with a pool for each instance. `RoutedUpstreams` holds such
-//! a set for each `Family`. Each thread has one of those, and each client one in
-//! `PrivateUpstreams`.
+//! Finds the connection pools that may carry a request. From the inside out:
+//! - `Upstreams` has one pool of connections for each instance.
+//! - `RulesAndPools` pairs an `Upstreams` with the settings (`Rules`) that apply to it.
+//! - `RoutedUpstreams` has one such pair for each `Family`, a group of backends that share their
+//!   settings and connections. Each thread has one, which its clients share.
+//! - `PrivateUpstreams` is one client's own `RoutedUpstreams`. It serves the backends that need a
+//!   *preamble*: bytes at the start of a connection that identify the client, such as a PROXY
+//!   protocol header.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,10 +28,10 @@ pub struct RulesAndPools {
 /// and connections. The key is the memory address of the `Family`.
 #[derive(Default)]
 pub struct RoutedUpstreams {
-    by_family: RefCell<BTreeMap<usize, FamilyPools>>,
+    by_family: RefCell<BTreeMap<usize, FamilyEntry>>,
 }
 
-struct FamilyPools {
+struct FamilyEntry {
     /// The group of backends that uses these pools. The `Weak` shows whether the group still
     /// exists. It also keeps the group's memory address, which serves as a map key, from being
     /// reused.
@@ -78,17 +77,14 @@ impl RoutedUpstreams {
         let entry = by_family
             .entry(Arc::as_ptr(family).addr())
             .or_insert_with(|| {
-                // Create the connection pools for `family`, a group of backends that share their
-                // connections. All backends in the group have the same settings, so `backend` can
-                // supply them.
+                // All backends of a family have the same settings, so `backend` can supply them.
                 //
-                // `private.addresses` identifies the client of the current request. The dialer uses
-                // it only if the backend wants a PROXY protocol header or the like. In that case,
-                // the new pools belong to this client alone, so no other client's request is sent
-                // under its address.
+                // The dialer uses the client's addresses only to write a preamble, such as a PROXY
+                // protocol header. Shared pools have no preamble, so no other client's request is
+                // sent under these addresses.
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
-                FamilyPools {
+                FamilyEntry {
                     family: Arc::downgrade(family),
                     pools: Rc::new(RulesAndPools { rules, upstreams }),
                 }

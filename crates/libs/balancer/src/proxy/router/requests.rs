@@ -47,10 +47,10 @@ pub(super) struct NextHop {
 
 /// Decides what to do with an HTTP request, and prepares the request for forwarding.
 ///
-/// `listener` holds the listener's current settings and connection pools. If the handler chooses a
-/// backend, the result holds that backend's settings and pools instead.
+/// `listener_pools` holds the listener's current settings and connection pools. If the handler
+/// chooses a backend, the result holds that backend's settings and pools instead.
 pub(in crate::proxy) async fn prepare(
-    listener: Rc<RulesAndPools>,
+    listener_pools: Rc<RulesAndPools>,
     head: &mut Parts,
     context: RequestContext<'_>,
 ) -> Result<Prepared, Refusal> {
@@ -71,12 +71,12 @@ pub(in crate::proxy) async fn prepare(
     let upgrade = match mode {
         ProxyMode::Mesh => prepare_head(head, None),
         ProxyMode::Reverse | ProxyMode::MeshIngress => {
-            prepare_head(head, Some(&client.info(&listener.rules.settings)))
+            prepare_head(head, Some(&client.info(&listener_pools.rules.settings)))
         }
     };
     let upgrade = upgrade.inspect_err(|_| report_undecided(head, context))?;
 
-    let decision = match ask_handler(&listener, mode, head, &context) {
+    let decision = match ask_handler(&listener_pools, mode, head, &context) {
         MaybePending::Ready(decision) => decision?,
         MaybePending::Pending(decision) => decision.await?,
     };
@@ -90,7 +90,7 @@ pub(in crate::proxy) async fn prepare(
     }
     let next_hop = match forward.destination {
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
-        Destination::Service(service) => NextHop::of_service(listener, service),
+        Destination::Service(service) => NextHop::of_service(listener_pools, service),
     };
     // A gRPC call needs HTTP/2, and is recognized by its `Content-Type`, which the handler may have
     // rewritten. In a service mesh, such a rewrite must not change the protocol that the client
@@ -104,8 +104,8 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
-    // A request has only one observer. If the handler has already registered one through `watch`,
-    // this second call has no effect.
+    // An exchange observes the request, and `watch` stores it in `context.exchange`. Only the first
+    // one counts, and the handler may already have stored one. So read back the one that counts.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }

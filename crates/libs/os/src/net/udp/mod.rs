@@ -108,19 +108,15 @@ impl AnsweringSocket {
         buffers: &mut [[u8; BYTES]],
     ) -> io::Result<Vec<Option<(usize, Path)>>> {
         let mut received = Err(io::Error::from(ErrorKind::WouldBlock));
-        // The closure tells tokio that the socket is empty by returning `WouldBlock`, even after it
-        // has read packets. So it hands the packets out through `received`.
+        // The closure's result only tells tokio whether the socket is still readable. The packets
+        // are handed out through `received`.
         let _ = self.socket.try_io(Interest::READABLE, || {
             received = system_calls::receive(self.socket.as_raw_fd(), self.is_wildcard, buffers);
             let is_drained = match &received {
                 Ok(packets) => packets.len() < buffers.len(),
                 Err(error) => error.kind() == ErrorKind::WouldBlock,
             };
-            if is_drained {
-                Err(io::Error::from(ErrorKind::WouldBlock))
-            } else {
-                Ok(())
-            }
+            readiness_for_tokio(is_drained)
         });
         received
     }
@@ -139,6 +135,16 @@ impl AnsweringSocket {
                 unsent = unsent.get(done_count..).unwrap_or_default();
             }
         }
+    }
+}
+
+/// Returns the result by which a closure of tokio's `try_io` reports whether the socket is still
+/// readable. `WouldBlock` makes tokio wait for the next packet.
+fn readiness_for_tokio(is_drained: bool) -> io::Result<()> {
+    if is_drained {
+        Err(io::Error::from(ErrorKind::WouldBlock))
+    } else {
+        Ok(())
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! First `leader_facts` asks the leader for what only it knows. Then `facts` adds what this server
 //! knows from its state and its gossip pools.
+//!
+//! The fact `calls` and the module `service_calls` are about failing calls between services. They
+//! are unrelated to `profile.calls`, from which this server's gossip pool and settings are read.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -32,7 +35,7 @@ use tribune_state::mesh_traffic::PairSelection;
 use tribune_state::{Caller, View};
 
 use super::state::{NotableChecks, lock};
-use super::{calls, probes};
+use super::{calls as service_calls, probes};
 use crate::calls::mode;
 use crate::{Server, federation_driver, mesh};
 
@@ -91,13 +94,14 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             SignalOutcome::Members(members) => Ok(health_of(&members)),
             _ => Err(UncheckedReason::OldServers),
         }),
-        // The reports of the nodes that could not apply KV keys to their local files.
+        // The reports of the nodes that could not apply KV keys to their local files. The leader
+        // calls them failures, and the diagnosis calls them refusals.
         refusals: failures.and_then(|outcome| match outcome {
             SignalOutcome::Reports(reports, _) => Ok(reports),
             _ => Err(UncheckedReason::OldServers),
         }),
         calls: failing_calls.and_then(|outcome| match outcome {
-            SignalOutcome::Calls(list) => Ok(calls::troubled(&server.view(), &list.pairs)),
+            SignalOutcome::Calls(list) => Ok(service_calls::troubled(&server.view(), &list.pairs)),
             _ => Err(UncheckedReason::OldServers),
         }),
     }
@@ -162,7 +166,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
     let decisions = leader
         .calls
         .as_ref()
-        .map(|troubled| calls::decisions(&view, troubled, default_verdict));
+        .map(|troubled| service_calls::decisions(&view, troubled, default_verdict));
     Facts {
         now_ms,
         datacenter: server.profile.datacenter.clone(),
@@ -260,6 +264,7 @@ fn consul(server: &Server) -> ConsulFacts {
         // cluster that were seen in the gossip pool earlier (`were_met`).
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
+        // The servers of another cluster, if this server leaves Consul's agents to that one.
         preferred_servers: others.preferred,
         has_clients: !census.consul_clients.is_empty(),
         serving: living_server_names(&servers, true),
