@@ -118,16 +118,18 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         },
         ..options
     };
+    // Only `?cached` requests share a slot. Other requests get a new, empty one.
     let slot = api.caches.summaries.lists.slot(&list_query, &non_blocking);
     let mut cached_page = slot.lock().await;
-    let seen_index = options.read.wait.map_or(Index(0), |wait| wait.index);
+    // The index of the page that the client of a blocking query already has.
+    let client_index = options.read.wait.map_or(Index(0), |wait| wait.index);
     let (current_at, listed) = match cached_page.take() {
         // The data has not changed since the cached page was computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
         // The cached page was current less than `SHARED_TIME` ago. Reuse it, to avoid computing it
         // for every change, unless the client of a blocking query already has it.
         Some((current_at, listed))
-            if current_at.elapsed() < SHARED_TIME && index_of(&listed) > seen_index =>
+            if current_at.elapsed() < SHARED_TIME && index_of(&listed) > client_index =>
         {
             (current_at, listed)
         }
@@ -228,6 +230,7 @@ fn parse_query(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     }
     let defaults = ListQuery::of(list);
     let (offset, limit) = page_range(params)?;
+    // The servers need the current time to tell which checks are flapping.
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
     Ok(ListQuery {
         search,

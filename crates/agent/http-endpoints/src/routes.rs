@@ -46,7 +46,8 @@ fn reply_unsupported(feature: &'static str) -> ReplyFuture {
 /// - A path that ends with a slash also matches all paths below it.
 /// - The cost is `Quick`, or `Long` for handlers that run on a separate runtime.
 /// - The handler is a function, or a string that names an unsupported feature. In `list(Token)`,
-///   `Token` is the `AclKind` that the function gets as its last argument.
+///   `Token` is `AclKind::Token`, not the permission `Token`. The function gets it as its last
+///   argument.
 ///
 /// The permission is one of these:
 /// - `Open`: none. `Token`: any valid token.
@@ -59,6 +60,8 @@ macro_rules! routes {
     ($(
         $pattern:literal $cost:ident [$(
             $($method:ident)+: $permission:expr
+                // `acl::read::list(Token)` splits into `acl`, `::read::list` and `(Token)`. The
+                // first part is a `tt`, so that it can also be a string.
                 => $handler:tt $(:: $rest:ident)* $(($kind:ident))?
         ),*],
     )*) => {

@@ -46,6 +46,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let write_options = options::write_of_keys(&call, &api.config)?;
     let layout = api.layout(&call.params);
+    // The body may be as long as the limit for one KV value, even if the limit for transactions
+    // is lower.
     let bytes_max = api
         .config
         .limits
@@ -80,7 +82,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
 
     let reads_trees = txn.ops.iter().any(is_get_tree);
-    // `api` moves into the future below, so keep a handle for use outside it.
+    // `api` moves into the future below, but the runtime for long work and the audit log need it
+    // too.
     let outer_api = api.clone();
     let transfer = call.transfer;
     let notes = call.notes;
@@ -88,6 +91,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // Reserve memory for the response first: a transaction that is rejected for lack of memory
         // must not have written anything.
         let response_bytes = answer_bytes(&api, &write_options, &txn.ops).await?;
+        // `execute` takes `api`, so `make_answer` needs a handle of its own.
         let reserving_api = api.clone();
         let execute = async move {
             if txn.writes {
@@ -102,7 +106,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     // A `get-tree` may return so many rows that even counting their bytes is slow.
     let reply = if reads_trees {
-        outer_api.long_work.run(reserve_and_execute).await??
+        let reply_or_error = outer_api.long_work.run(reserve_and_execute).await?;
+        reply_or_error?
     } else {
         reserve_and_execute.await?
     };

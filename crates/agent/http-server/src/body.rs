@@ -222,13 +222,13 @@ impl IncomingBody {
     ) -> Result<Bytes, BodyError> {
         let announced = self.lock().body.size_hint().exact();
         let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let length_max = match announced {
+        let longest_possible = match announced {
             Some(bytes) => check_length(bytes)?,
             None => bytes_max,
         };
         // A reservation larger than the whole memory budget could not succeed, so cap it. If a
         // route allows an even longer body, the extra bytes are not accounted for.
-        let expected_bytes = length_max.min(BODIES_BYTES_MAX);
+        let bytes_to_reserve = longest_possible.min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
         let mut received = BytesMut::new();
@@ -245,10 +245,10 @@ impl IncomingBody {
             };
 
             let total_bytes = check_length(received.len() + chunk.len())?;
-            let is_one_short_chunk = received.is_empty()
+            let is_one_free_chunk = received.is_empty()
                 && total_bytes <= BODY_BYTES_FREE
                 && self.lock().body.is_end_stream();
-            if is_one_short_chunk {
+            if is_one_free_chunk {
                 // Return a copy, because `chunk` points into hyper's read buffer. A handler that
                 // kept the body for a while would keep hyper from reusing that buffer.
                 return Ok(Bytes::copy_from_slice(&chunk));
@@ -259,11 +259,11 @@ impl IncomingBody {
                 // to free some.
                 let mut reserved = self.budget.reservation(&self.transfer);
                 let has_room =
-                    Box::pin(reserved.grow_to_within(expected_bytes, BODY_ROOM_TIME_MAX)).await;
+                    Box::pin(reserved.grow_to_within(bytes_to_reserve, BODY_ROOM_TIME_MAX)).await;
                 if !has_room {
                     return Err(BodyError::Busy);
                 }
-                received.reserve(expected_bytes.saturating_sub(received.len()));
+                received.reserve(bytes_to_reserve.saturating_sub(received.len()));
                 reservation = Some(reserved);
             }
             received.extend_from_slice(&chunk);
@@ -303,8 +303,8 @@ impl IncomingBody {
             return is_fully_read;
         }
 
-        let is_short = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);
-        if is_short && timeout(UNWANTED_TIME_MAX, self.drain_short_rest()).await == Ok(true) {
+        let is_worth_draining = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);
+        if is_worth_draining && timeout(UNWANTED_TIME_MAX, self.drain_rest()).await == Ok(true) {
             return true;
         }
 
@@ -317,7 +317,7 @@ impl IncomingBody {
     }
 
     /// Discards about `UNWANTED_BYTES_MAX` bytes at most. Returns true if the body ended by then.
-    async fn drain_short_rest(&self) -> bool {
+    async fn drain_rest(&self) -> bool {
         let mut bytes = 0;
         while bytes <= UNWANTED_BYTES_MAX {
             match self.frame().await {

@@ -151,6 +151,8 @@ pub struct MemoryBudget {
     freed: Notify,
 }
 
+/// The accounts of a memory budget. `held_bytes` and `clients` are sums over `holdings`, which
+/// `grow`, `resize` and `release` keep up to date.
 #[derive(Debug, Default)]
 struct State {
     held_bytes: usize,
@@ -167,7 +169,8 @@ struct Holding {
     client: IpAddr,
     bytes: usize,
     /// The client's connection, whose speed is measured. This is `None` while the client is only
-    /// waiting for the server, so that the client is not blamed for that delay.
+    /// waiting for the server. The client is not to blame for that delay, so its reservation cannot
+    /// be revoked then.
     transfer: Option<Arc<Transfer>>,
     /// When the current measurement of the client's transfer speed began.
     measuring_since: Instant,
@@ -339,12 +342,7 @@ impl State {
 
         // Revoke the reservations of the slowest clients, one at a time, until there is room.
         loop {
-            let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
-            // The memory limit per client address is waived for the client's only reservation.
-            // Otherwise a single large body might not fit at all.
-            let has_other_reservations = client_bytes != own_bytes;
-            let client_is_full = has_other_reservations
-                && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR;
+            let client_is_full = self.exceeds_share(client, own_bytes, added_bytes, bytes_max);
             if !client_is_full && self.held_bytes + added_bytes <= bytes_max {
                 break;
             }
@@ -370,6 +368,21 @@ impl State {
             holding.bytes += added_bytes;
         }
         true
+    }
+
+    /// Returns true if `client` would exceed its share of the budget `bytes_max` by growing a
+    /// reservation of `own_bytes` by `added_bytes`. The share does not limit a client's only
+    /// reservation, because a single large body might otherwise not fit at all.
+    fn exceeds_share(
+        &self,
+        client: IpAddr,
+        own_bytes: usize,
+        added_bytes: usize,
+        bytes_max: usize,
+    ) -> bool {
+        let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
+        let has_other_reservations = client_bytes != own_bytes;
+        has_other_reservations && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR
     }
 
     /// Sets the size of the reservation `id` to `bytes`, even if that exceeds the memory budget.

@@ -111,7 +111,8 @@ impl Params {
     }
 
     /// Encodes the parameters as Go would, sorted by name and escaped. Parameters whose name
-    /// contains `token` are left out.
+    /// contains `token` are left out, because they may hold a secret and the result is quoted in an
+    /// error message.
     pub fn encode(&self) -> String {
         let mut pairs: Vec<_> = self
             .pairs
@@ -168,6 +169,8 @@ pub fn shown_target(path: &str, query: &str) -> String {
         // Also hide any value that contains `token=`. That happens if a client separates parameters
         // with `?` or `;` by mistake, as in `dc=a?token=secret`.
         let has_token = |pair: String| pair.to_lowercase().contains("token=");
+        // Decoding comes first, so that escapes cannot disguise a secret. A pair that cannot be
+        // decoded is hidden too.
         let must_hide =
             decode_plus(name).is_none_or(is_secret) || decode_plus(pair).is_none_or(has_token);
         if !must_hide {

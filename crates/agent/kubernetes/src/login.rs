@@ -12,7 +12,7 @@ use crate::kubeconfig::{Cluster, User, Warning};
 use crate::log::KubeconfigLog;
 use crate::plugin::{Credential, Plugin};
 
-/// The credentials for one request. Either field may be empty.
+/// The credentials for one request. An empty field means that there is no credential of that kind.
 #[derive(Default)]
 pub(crate) struct Login {
     /// The value of the `Authorization` header.
@@ -57,6 +57,7 @@ impl Authenticator {
                 identity_pem: identity_pem?,
             });
         };
+        // With a plugin to fall back on, an unreadable file causes only a warning.
         let login = Login {
             authorization: self.skip_if_unreadable("tokenFile", authorization),
             identity_pem: self.skip_if_unreadable("client-certificate", identity_pem),
@@ -92,6 +93,8 @@ impl Authenticator {
         })
     }
 
+    /// Returns the `Authorization` header from the token file, the inline token or the password, in
+    /// this order of preference. It is empty if the kubeconfig has none of them.
     fn read_authorization(&self) -> Result<String, ConfigError> {
         let User {
             token,

@@ -76,7 +76,8 @@ struct Queue {
 enum Fault {
     /// Lines can still be written, but no disk space could be reserved for further ones.
     NoReservation,
-    /// Writing has failed or timed out, so responses stop waiting for their audit lines.
+    /// Writing has failed (`write_and_report`) or timed out (`await_written`), so responses stop
+    /// waiting for their audit lines.
     Stuck,
 }
 
@@ -252,6 +253,9 @@ impl Sink {
             Some(file) => file,
             None => self.open()?,
         };
+        // `reserve` also detects a deleted file, for which it fails with `NotFound`. After a
+        // failure,
+        // `write_and_report` tries to reserve again once the lines are written.
         let reserved = file.reserve(RESERVED_BYTES);
         let is_deleted = reserved
             .as_ref()

@@ -35,6 +35,21 @@ pub(super) struct Rotation {
     pub mode: u32,
 }
 
+impl Rotation {
+    /// Returns true if a rotation empties the file instead of renaming it.
+    fn keeps_no_files(&self) -> bool {
+        self.files_max < 0
+    }
+
+    /// Returns how many rotated files pruning leaves, or `None` if there is no pruning because all
+    /// files or none are kept.
+    fn prune_limit(&self) -> Option<usize> {
+        usize::try_from(self.files_max)
+            .ok()
+            .filter(|count| *count > 0)
+    }
+}
+
 /// A point in time, on both the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClockReading {
@@ -83,6 +98,7 @@ impl LogFile {
             Some(file) => (file, 0),
             None => open_for_append(path, rotation.mode)?,
         };
+        // Store the path with an explicit directory: `agent.log` becomes `./agent.log`.
         let path = directory.join(stem + &extension);
         Ok(LogFile {
             path,
@@ -155,8 +171,7 @@ impl LogFile {
     /// Renames the file and starts a new one. If no rotated files are kept, empties it instead.
     fn rotate(&mut self, now: ClockReading) -> io::Result<()> {
         self.opened_at = now.since_boot;
-        let keeps_no_files = self.rotation.files_max < 0;
-        if keeps_no_files {
+        if self.rotation.keeps_no_files() {
             self.file.set_len(0)?;
             self.bytes = 0;
             return Ok(());
@@ -179,7 +194,7 @@ impl LogFile {
         let (directory, stem, extension) = split_path(&self.path);
         // As in Consul, the name of a rotated file contains the nanoseconds since 1970.
         let mut stamp = u128::from(now.wall_ms) * NANOS_PER_MS;
-        let prunes_files = self.rotation.files_max > 0;
+        let prunes_files = self.rotation.prune_limit().is_some();
         if prunes_files && let Some((newest, _)) = self.rotated_files()?.last() {
             // Pruning deletes the files with the lowest timestamps, so a new timestamp must be the
             // highest even if the clock was set back.
@@ -196,11 +211,9 @@ impl LogFile {
 
     /// Deletes the oldest rotated files if there are more than the limit allows.
     fn prune(&self) -> io::Result<()> {
-        let files_max = usize::try_from(self.rotation.files_max).unwrap_or(0);
-        let is_unlimited = files_max == 0;
-        if is_unlimited {
+        let Some(files_max) = self.rotation.prune_limit() else {
             return Ok(());
-        }
+        };
         let rotated = self.rotated_files()?;
         let surplus = rotated.len().saturating_sub(files_max);
         for (_, path) in rotated.iter().take(surplus) {

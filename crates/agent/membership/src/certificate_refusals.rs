@@ -63,6 +63,9 @@ pub(crate) struct CertificateRefusals {
     refused: SortedMap<String, LastRefusal>,
     /// The latest proof that each Consul agent's certificate works. The key is the agent's address,
     /// because looking up its name in the gossip pool for every connection would take too long.
+    ///
+    /// A proof is dropped when the agent is refused again (`refuse`), when it is too old
+    /// (`update`), or when this server stops announcing it (`announce_repairs`).
     proofs: HashMap<IpAddr, StoredProof>,
     /// The agents whose certificate this server announced as working in the last `update`. It
     /// announces that while another server still lists the agent as lacking a valid certificate.
@@ -149,9 +152,9 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
-            // Another server may have announced by gossip that the agent's certificate works. A new
-            // certificate solves any problem. A successful connection counts only if
-            // `refusal.needs` asks for no more than that.
+            // Another server may have announced by gossip that the agent's certificate works.
+            // Accept the proof that the refusal needs, or the strongest proof, a newly signed
+            // certificate.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =

@@ -82,16 +82,19 @@ pub async fn keep_joining_agent(
     loss: &str,
 ) {
     let cloud = CloudJoin::parse(agent).ok();
+    // Hide the secrets of a cloud entry, which is joined through `cloud`. A plain address stays
+    // unchanged, so it can still be used for joining.
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
-    // How long to wait after a join for the needed members, such as a server, before joining again.
-    // A join can succeed without bringing them into the gossip pool.
-    let mut members_timeout = if cloud.is_some() {
+    let delay_min = if cloud.is_some() {
         CLOUD_DELAY_MIN
     } else {
         RETRY_DELAY_MIN
     };
-    let retry_interval = retry_interval.max(members_timeout);
+    let retry_interval = retry_interval.max(delay_min);
+    // How long to wait after a join for the needed members, such as a server, before joining again.
+    // A join can succeed without bringing them into the gossip pool.
+    let mut members_timeout = delay_min;
     let mut cloud_search = cloud.map(|cloud| (SearchLog::new(&cloud), cloud));
     loop {
         let joined = match &mut cloud_search {

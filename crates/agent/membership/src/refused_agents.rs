@@ -59,7 +59,8 @@ impl RefusedAgents {
 
     /// Records that this server refused an agent's certificate, or refused to sign its first one.
     pub fn note_uncertified(&self, address: IpAddr) {
-        self.refuse(address, Proof::Connected);
+        let needed_proof = Proof::Connected;
+        self.refuse(address, needed_proof);
     }
 
     /// Adds an agent to the list of agents with certificate problems, because this server refused
@@ -67,10 +68,12 @@ impl RefusedAgents {
     /// for the agent (`Proof::Signed`). A successful connection is not enough, because the old
     /// certificate works until it expires.
     pub fn note_unrenewed(&self, address: IpAddr) {
-        self.refuse(address, Proof::Signed);
+        let needed_proof = Proof::Signed;
+        self.refuse(address, needed_proof);
     }
 
-    /// Records that this server accepted an agent's RPC connection.
+    /// Records that this server accepted an agent's RPC connection. This supplies the proof that a
+    /// refusal from `note_uncertified` needs.
     pub fn note_connected(&self, address: IpAddr) {
         self.uncertified
             .send_modify(|agents| agents.prove(address, Proof::Connected, Instant::now()));
@@ -150,6 +153,7 @@ async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
         });
         pool.set_tags([
             (UNCERTIFIED_AGENT, tag_value(&tags.uncertified).as_deref()),
+            // The agents whose certificate works again, so that other servers stop listing them.
             (CERTIFIED_AGENT, tag_value(&tags.certified).as_deref()),
         ])
         .await?;

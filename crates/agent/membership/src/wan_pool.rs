@@ -73,13 +73,15 @@ impl WanPool {
             return Ok(WanPool::default());
         };
         let is_optional = config.join.wan_agents.is_empty();
-        let time_max = if is_optional {
+        // An earlier agent process may still be ending, and about to release the port. Wait for it,
+        // but only briefly if the agent can run without the pool.
+        let port_wait_max = if is_optional {
             ENDING_TIME_OPTIONAL
         } else {
             ENDING_TIME_MAX
         };
         let open = async || GossipSockets::bind(bind);
-        let sockets = match open_at_start(&bind, "Serf-WAN", time_max, open).await {
+        let sockets = match open_at_start(&bind, "Serf-WAN", port_wait_max, open).await {
             Ok(sockets) => sockets,
             Err(error) if is_optional => {
                 tracing::warn!(
@@ -196,6 +198,7 @@ impl WanPool {
         // tags. Read that format too.
         let old_format = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
         let old_format = old_format.unwrap_or_default();
+        let longest_pause = pause_max.max(FIRST_PAUSE);
         let mut pause = FIRST_PAUSE;
         while !has_other_datacenter(&gossip.watch().borrow(), datacenter) {
             let servers = KnownServer::outside(&gossip.watch().borrow(), datacenter);
@@ -209,7 +212,7 @@ impl WanPool {
                 break;
             }
             sleep(pause).await;
-            pause = pause_max.max(FIRST_PAUSE).min(pause * 2);
+            pause = (pause * 2).min(longest_pause);
         }
     }
 

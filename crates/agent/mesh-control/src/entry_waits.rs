@@ -47,10 +47,11 @@ struct SharedWait {
 
 impl EntryWaits {
     /// Waits until the configuration entries in `known` may have changed, and returns the new query
-    /// result if there is one. That result is never older than `known`.
+    /// result, which is never older than `known`. On `None`, the caller must read the entries
+    /// itself.
     ///
     /// If another proxy already runs a blocking query for the same entries, this call shares it.
-    /// Otherwise it calls `ask` to start one.
+    /// Otherwise it calls `ask` with the answer that `known` came from, to start one.
     pub async fn next(
         &self,
         key: WaitKey,
@@ -58,9 +59,10 @@ impl EntryWaits {
         ask: impl FnOnce(&Arc<SharedAnswer>) -> Task<NextAnswer>,
     ) -> NextAnswer {
         let wait = self.join_or_create(key, &known);
-        let next = wait.answer.get_or_init(|| ask(known.shared())).await;
-        next.clone()
-            .filter(|next| next.answer().index >= index(&known))
+        let delivered = wait.answer.get_or_init(|| ask(known.shared())).await;
+        delivered
+            .clone()
+            .filter(|shared| shared.answer().index >= index(&known))
     }
 
     /// Returns the blocking query with which a proxy waits for a change of the configuration
@@ -69,6 +71,7 @@ impl EntryWaits {
     fn join_or_create(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
         let new_wait = || {
             Arc::new(SharedWait {
+                // `share` makes another handle to the same rows, without copying them.
                 initial_rows: known.share(),
                 answer: OnceCell::new(),
             })

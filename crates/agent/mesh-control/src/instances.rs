@@ -104,6 +104,7 @@ pub(crate) async fn read(
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows_json = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+    // Only the nodes of this read are remembered, so a departed node is reported just once.
     *earlier_nodes = endpoints
         .iter()
         .take(LOOKUPS_MAX)
@@ -361,10 +362,11 @@ async fn service_of_query(
         .await
         .ok()?;
     let Listing { rows, .. } = origin.ask_for_service(&execution.service).await.ok()?;
-    let is_filtered = rows.shared().answer().is_filtered;
-    if is_filtered {
+    if rows.shared().answer().is_filtered {
         return None;
     }
+    // The list is complete: neither ACLs nor a filter expression have removed instances.
+    let is_filtered = false;
     let filter = None;
     ServiceBehindProxies::new(&rows, is_filtered, filter)
 }

@@ -191,6 +191,7 @@ impl SharedRoster {
             } else {
                 end
             };
+            // Only `changed` starts a round at once. The other two wake-ups repeat the tests above.
             tokio::select! {
                 () = self.changed.notified() => return,
                 () = self.ack_deadline_moved.notified() => {}
@@ -328,7 +329,8 @@ impl Drop for ConnectionGuard {
     }
 }
 
-/// Returns the time on a monotonic clock, which nobody can set.
+/// Returns the time in seconds on a monotonic clock, which nobody can set. The clock starts at the
+/// wall-clock time, so its values look like Unix times.
 pub(crate) fn now_s() -> u64 {
     steady_ms() / 1000
 }
@@ -341,8 +343,9 @@ fn steady_ms() -> u64 {
     *START_MS + whole_ms(SINCE_START.now())
 }
 
-/// Returns how many seconds the wall clock is ahead of the monotonic clock that `now_s` reads. The
-/// two differ if the system time has been adjusted while the agent was running.
+/// Returns a `Calendar`, which holds how many seconds the wall clock is ahead of the monotonic
+/// clock that `now_s` reads. The two differ if the system time has been adjusted while the agent
+/// was running.
 fn wall_clock_offset() -> Calendar {
     let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
     Calendar {

@@ -65,7 +65,8 @@ pub(crate) async fn follow(
     // them.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
-    let mut last_answer = None;
+    // The new data that the last blocking query has delivered, which saves reading it again.
+    let mut delivered: NextAnswer = None;
     loop {
         let caller = match reader {
             Reader::Proxy => proxy_token.clone(),
@@ -73,11 +74,9 @@ pub(crate) async fn follow(
         };
         // Discard the last blocking query's result if it was read with a token that has since been
         // replaced.
-        let delivered = if caller == last_caller {
-            last_answer
-        } else {
-            None
-        };
+        if caller != last_caller {
+            delivered = None;
+        }
         let watched = read(&control, &caller, &topic, delivered, &mut earlier_nodes);
         let (result, change) = match watched.await {
             Ok(Watched { reading, change }) => (Ok(reading), change),
@@ -88,7 +87,7 @@ pub(crate) async fn follow(
         }
         // Data that was read with the agent's own token is also read again when that token changes.
         let uses_agent_token = reader == Reader::Agent;
-        last_answer = tokio::select! {
+        delivered = tokio::select! {
             answer = change => answer,
             () = control.own_token_change(&caller), if uses_agent_token => None,
         };
@@ -167,8 +166,9 @@ async fn entries(
     let caller = caller.clone();
     let which = which.clone();
     // Proxies that watch the same entries share one blocking query, which one of them polls for
-    // all. Start or join that query only inside this `async` block. Otherwise nobody would poll it
-    // while `follow` waits for a slow proxy, and the other proxies would get their updates late.
+    // all. This `async` block starts or joins the query only once `follow` awaits it. If that
+    // happened earlier, the query could sit unpolled while `follow` sends to a slow proxy, and the
+    // other proxies would get their updates late.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);
@@ -182,6 +182,9 @@ async fn entries(
 }
 
 /// Reads the services that the wildcard `*` in a gateway's configuration stands for.
+///
+/// They are computed from all instances, but the wait is only for a change of the service names.
+/// The names are read first, so that a change between the two reads still ends the wait.
 async fn wildcard(
     control: &MeshControl,
     caller: &Caller,

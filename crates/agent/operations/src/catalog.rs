@@ -28,6 +28,7 @@ pub async fn checked_registration(
     caller: &Caller,
     body: CatalogRegistration,
 ) -> Result<Register, HttpError> {
+    // `to_register` consumes `body`, so validate `Meta` now. Its error is reported last.
     let meta_validation = match &body.service {
         Some(service) => validation::check_service_meta(&body.node, service),
         None => Ok(()),
@@ -100,6 +101,7 @@ fn convert_registration(
         .flatten()
         .chain(body.check)
         .collect();
+    // The peer names are validated below, in this order: service, checks, node.
     let mut peer_names: Vec<&str> = checks
         .iter()
         .map(|check| check.peer_name.as_str())
@@ -116,6 +118,8 @@ fn convert_registration(
     if let Some(complaint) = definition_complaint(tags, checks.len()) {
         return Err(HttpError::bad(complaint));
     }
+    // `check_tenancy` takes the partition together with a peer name, so it sees the same partition
+    // each time.
     for peer_name in peer_names {
         validation::check_tenancy(NO_NAMESPACE, &body.partition, peer_name)
             .map_err(|error| HttpError::bad(error.to_string()))?;

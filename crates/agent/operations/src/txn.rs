@@ -24,8 +24,8 @@ use crate::validation;
 /// Source: Consul's behaviour, as recorded in transcripts/txn/more.txt.
 pub const OPS_MAX: usize = 128;
 
-/// Passed to `check_tenancy` in place of a namespace, partition or peer that should not be
-/// validated. That function rejects such names, but always accepts an empty one.
+/// Passed to `check_tenancy` in place of a namespace, partition or peer for which the operation has
+/// no field. For example, a KV operation has no peer. That function always accepts an empty name.
 const UNCHECKED: &str = "";
 
 /// Records each operation of a transaction in the request's audit line, if there is an audit log.
@@ -258,6 +258,7 @@ fn service_op(verb_text: &str, node: &str, service: NodeService) -> Result<TxnOp
     if matches!(verb, Verb::Set | Verb::Cas) {
         validation::check_service_meta(node, &service)?;
     }
+    // Unlike the validations above, the next two apply to every verb, including `get`.
     let check_count = 0;
     if let Some(complaint) = definition_complaint(service.tags.as_deref(), check_count) {
         return Err(OpError::Definition(complaint));

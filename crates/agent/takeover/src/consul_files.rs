@@ -45,7 +45,9 @@ const KNOWN_NAMES: [&str; 9] = [
 
 /// The content of Consul's data directory. It contains secrets, so it does not implement `Debug`.
 ///
-/// Each `Digest` is a hash of the content and the modification time of the item's file.
+/// Each `Digest` is a hash of the content and the modification time of the item's file. The time is
+/// included so that an item that was registered with Consul again is imported again, even if its
+/// definition is the same.
 pub struct ConsulFiles {
     /// The node id that Consul saved. `None` if there is none, or if the configuration sets an id.
     pub node_id: Option<Uuid>,
@@ -79,6 +81,7 @@ impl ConsulFiles {
         };
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
+        // This turns all faults so far into warnings, so it comes before the essential files.
         let reports = reader.ttl_reports()?;
 
         let node_id = if config.node.id.is_empty() {
@@ -168,6 +171,8 @@ impl Reader<'_> {
     ///
     /// Call this before reading the essential files: it turns all faults so far into warnings.
     fn ttl_reports(&mut self) -> io::Result<Vec<(Digest, TtlReport)>> {
+        // A fault reads "FILE is damaged: ERROR. REMEDY". Without a remedy it ends after the full
+        // stop and the space, where the warning below continues.
         let no_remedy = "";
         let reports = self.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
         for fault in std::mem::take(&mut self.faults) {

@@ -177,12 +177,12 @@ impl Telemetry {
     }
 }
 
-/// Metrics are aggregated over intervals of the length `INTERVAL`, which are aligned with the wall
-/// clock. Returns the time since the current interval began.
+/// Returns the time since the current interval began. Metrics are aggregated over intervals of the
+/// length `INTERVAL`, which are aligned with the wall clock.
 ///
-/// The caller sleeps for the remainder of the interval, and then starts the next one. Its timer may
-/// fire slightly early, leaving a tiny remainder that would end the same interval again. So the
-/// result is capped at 100 ms less than `INTERVAL`.
+/// The result is capped so that the caller, which sleeps for the rest of the interval, sleeps at
+/// least 100 ms. If its timer fires slightly early, it still ends one extra, short interval, but
+/// that sleep carries it past the boundary instead of leaving another tiny remainder.
 fn elapsed_in_interval() -> Duration {
     let elapsed_ns = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
     let elapsed_max = INTERVAL.saturating_sub(Duration::from_millis(100));

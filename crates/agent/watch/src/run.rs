@@ -19,8 +19,8 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 use super::value::value;
 use super::{Kind, WatchPlan};
 
-/// The value of `Runner::index` for which the next request is sent without an index, and so does
-/// not wait for the index to rise.
+/// The value of `Runner::index` when no index is remembered. The next request then does not wait
+/// for the index to rise, and `changed_answer` passes its answer on even if it is unchanged.
 const NO_INDEX: u64 = 0;
 
 /// The pause before the next request if a blocking query returns at once without a change. It keeps
@@ -96,6 +96,9 @@ impl Runner {
     /// Makes [`Runner::next_answer`] read the current value next, and return it even if it has not
     /// changed. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
     /// request.
+    ///
+    /// The content hash that `next` records for an `agent_service` watch is kept, so a request with
+    /// that hash still waits for a change.
     pub fn forget_answer(&mut self) {
         self.index = NO_INDEX;
     }

@@ -42,40 +42,40 @@ pub(super) fn value(
     let mut answer: Value =
         serde_json::from_slice(body).map_err(|error| decode_error(error.into()))?;
 
-    // If the answer is a list, choose how to convert its rows. Any other answer is returned here.
-    let convert_row: fn(&Value) -> Value = match plan.kind {
-        Kind::Key | Kind::KeyPrefix => |row| shown(&KV_PAIR, row),
-        Kind::Nodes => |row| shown(&NODE, row),
-        Kind::Service => instance,
-        Kind::Query => {
-            answer = answer
-                .get_mut("Nodes")
-                .map(Value::take)
-                .ok_or_else(unexpected)?;
-            instance
+    // Converts each row of a list. `null` counts as an empty list.
+    let convert_rows = |list: &Value, convert_row: fn(&Value) -> Value| match list {
+        Value::Array(rows) => Ok(rows.iter().map(convert_row).collect::<Vec<Value>>()),
+        Value::Null => Ok(Vec::new()),
+        _ => Err(unexpected()),
+    };
+    let converted: Value = match plan.kind {
+        Kind::Key => {
+            let pairs = convert_rows(&answer, |row| shown(&KV_PAIR, row))?;
+            pairs.into_iter().next().unwrap_or_default()
         }
-        Kind::Checks => |row| shown(&CHECK, row),
-        Kind::Event => |row| shown(&EVENT, row),
-        Kind::AgentService => return Ok(service(&answer)),
-        Kind::ConnectRoots => return Ok(shown(&ROOTS, &answer)),
-        Kind::ConnectLeaf => return Ok(answer),
+        Kind::KeyPrefix => convert_rows(&answer, |row| shown(&KV_PAIR, row))?.into(),
+        Kind::Nodes => convert_rows(&answer, |row| shown(&NODE, row))?.into(),
+        Kind::Service => convert_rows(&answer, instance)?.into(),
+        Kind::Query => {
+            let nodes = answer.get("Nodes").ok_or_else(unexpected)?;
+            convert_rows(nodes, instance)?.into()
+        }
+        Kind::Checks => convert_rows(&answer, |row| shown(&CHECK, row))?.into(),
+        Kind::Event => {
+            let mut events = convert_rows(&answer, |row| shown(&EVENT, row))?;
+            drop_delivered_events(&mut events, last_event);
+            events.into()
+        }
+        Kind::AgentService => service(&answer),
+        Kind::ConnectRoots => shown(&ROOTS, &answer),
+        Kind::ConnectLeaf => answer,
         Kind::Services if answer.is_object() => {
             answer.sort_all_objects();
-            return Ok(answer);
+            answer
         }
         Kind::Services => return Err(unexpected()),
     };
-    let mut rows: Vec<Value> = match answer {
-        Value::Array(rows) => rows.iter().map(convert_row).collect(),
-        Value::Null => Vec::new(),
-        _ => return Err(unexpected()),
-    };
-    match plan.kind {
-        Kind::Key => return Ok(rows.into_iter().next().unwrap_or_default()),
-        Kind::Event => drop_delivered_events(&mut rows, last_event),
-        _ => {}
-    }
-    Ok(rows.into())
+    Ok(converted)
 }
 
 /// Removes the event with the index `last_event`, and all events before it. If no event has that
@@ -117,6 +117,7 @@ fn shown(template: &Value, value: &Value) -> Value {
             map.sort_all_objects();
             map
         }
+        // A missing list stays `null`, because the template's item is not a default.
         (Value::Array(_), Value::Null) => Value::Null,
         (default, Value::Null) => default.clone(),
         (_, other) => other.clone(),

@@ -88,13 +88,12 @@ pub(super) fn fill(
             if new_grants.is_empty() {
                 continue;
             }
+            let is_merged = || list.merge_flag.is_some_and(|flag| flags.bool(flag));
             let keeps_existing = match flag_prefix {
                 APPEND_PREFIX => true,
                 REPLACE_PREFIX => false,
-                _ => {
-                    existing == ExistingGrants::Keep
-                        || list.merge_flag.is_some_and(|flag| flags.bool(flag))
-                }
+                // Without a prefix, the command's default applies, unless a merge flag is given.
+                _ => existing == ExistingGrants::Keep || is_merged(),
             };
             let kept = if keeps_existing {
                 items(&object[list.field])
@@ -108,7 +107,8 @@ pub(super) fn fill(
     Ok(has_any)
 }
 
-/// Reads the grants from the flags whose names start with `flag_prefix`.
+/// Reads the grants from the flags whose names start with `flag_prefix`. A flag that the command
+/// does not declare reads as an empty list.
 fn grant_lists(requests: &mut Requests<'_>, flag_prefix: &str) -> [GrantList; 5] {
     let services = requests
         .flags

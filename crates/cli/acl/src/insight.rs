@@ -136,15 +136,18 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Without `-accessor-id`, `-token` holds the accessor id of the token to report on. It is then
     // not a secret, and must not be used to authenticate the request.
     let without_token = flags.without("token");
-    let (flags, accessor) = match flags.given("accessor-id") {
+    let (request_flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
         None => {
             // If neither flag is given, report `-accessor-id` as the missing one.
-            let accessor = required(flags, "token").or(required(flags, "accessor-id"))?;
+            let accessor = match flags.given("token") {
+                Some(accessor) => accessor,
+                None => required(flags, "accessor-id")?,
+            };
             (&without_token, accessor)
         }
     };
-    let requests = Requests::new(console, flags)?;
+    let requests = Requests::new(console, request_flags)?;
     // Send the token's id in the query parameter `accessor`, whose value the agent never logs. That
     // protects a user who has passed the token's secret instead of its accessor id by mistake.
     let params = [("accessor", &*requests.full_id(Noun::Token, accessor)?)];
@@ -155,7 +158,12 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         notes += "A prefix stands for a list, or for too many names to count. Check each one.\n";
     }
     let hcl_comments: String = notes.lines().map(|line| format!("# {line}\n")).collect();
-    show::print(console, flags, &answer, &(hcl_comments + &usage.rules))
+    show::print(
+        console,
+        request_flags,
+        &answer,
+        &(hcl_comments + &usage.rules),
+    )
 }
 
 fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -126,6 +126,7 @@ fn in_go_order(noun: Noun, row: &Value) -> Value {
         _ => json!({}),
     };
     for (name, value) in row.as_object().into_iter().flatten() {
+        // The response to a bootstrap repeats the token's secret in the extra field `ID`.
         if noun == Noun::Token && name == "ID" {
             continue;
         }
@@ -213,13 +214,16 @@ fn labels_of(noun: Noun) -> &'static [&'static str] {
 }
 
 /// Formats the field of `row` that `label` names. Returns `None` if its line should be left out.
+///
+/// The field's name is the label without spaces. A final `?` marks a line that is left out if the
+/// field is missing. Times are printed as in Go, and the hash in hexadecimal.
 fn field_value(row: &Value, label: &str) -> Option<String> {
     let field = label.replace([' ', '?'], "");
+    let is_optional = label.ends_with('?');
+    let is_time = label.contains("Time");
     let value = match &row[field] {
-        Value::Null if label.ends_with('?') => return None,
-        Value::String(time) if label.contains("Time") => {
-            time.replace('T', " ").replace('Z', " +0000 UTC")
-        }
+        Value::Null if is_optional => return None,
+        Value::String(time) if is_time => time.replace('T', " ").replace('Z', " +0000 UTC"),
         Value::String(hash) if label == "Hash?" => format!("{:x}", decode_base64(hash).ok()?),
         Value::String(text) => text.clone(),
         list @ (Value::Null | Value::Array(_)) => joined(list, ""),

@@ -109,6 +109,8 @@ fn build_client(console: &Console, flags: &Parsed) -> Result<Client, tribune_cli
         stale: flags.bool("stale"),
         ..Config::from_lookup(|variable| setting(console, flags, variable))?
     };
+    // `from_lookup` has read the token file once, and failed if it is unusable. `with_token_file`
+    // makes the client read it again for each request, so that the token can be rotated.
     let token_file = setting(console, flags, "CONSUL_HTTP_TOKEN_FILE");
     let proxies = Proxies::from_lookup(|name| console.variable(name));
 
@@ -129,18 +131,18 @@ fn setting(console: &Console, flags: &Parsed, variable: &str) -> Option<String> 
     }
 
     let value = console.variable(variable)?;
-    if is_overridden_token_variable(flags, variable) {
-        return None;
-    }
-    // As in Consul, an empty token file means that there is no token. The `login` command may be
-    // about to fill the file.
-    if variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank_file(&value) {
-        return None;
-    }
-    if BOOL_VARIABLES.contains(&variable) && is_invalid_bool(&value) {
+    if is_overridden_token_variable(flags, variable) || counts_as_unset(variable, &value) {
         return None;
     }
     Some(value)
+}
+
+/// Returns true if an environment variable with this value is treated as if it were not set.
+fn counts_as_unset(variable: &str, value: &str) -> bool {
+    // As in Consul, an empty token file means that there is no token. The `login` command may be
+    // about to fill the file.
+    let is_empty_token_file = variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank_file(value);
+    is_empty_token_file || (BOOL_VARIABLES.contains(&variable) && is_invalid_bool(value))
 }
 
 /// Returns true if `variable` supplies a token and the command line supplies one too. Either token

@@ -58,12 +58,14 @@ pub enum HarmlessWords {
 }
 
 impl HarmlessWords {
-    fn includes(self, word: &str, flags: &Parsed) -> bool {
+    /// Returns true if the command may ignore the positional argument `word` with a warning.
+    fn may_ignore(self, word: &str, flags: &Parsed) -> bool {
         let is_action = ACTION_WORDS.contains(&word);
         match self {
             HarmlessWords::AllButActions => !is_action,
             HarmlessWords::NoneWithFlags(names) => {
-                !is_action && names.iter().all(|name| flags.text(name).is_none())
+                let has_listed_flag = names.iter().any(|name| flags.text(name).is_some());
+                !is_action && !has_listed_flag
             }
             HarmlessWords::Only(words) => words.contains(&word),
         }
@@ -172,7 +174,7 @@ fn can_ignore_words(
     flags
         .words
         .iter()
-        .all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known_flags, word))
+        .all(|word| harmless.may_ignore(word, flags) && !is_meant_as_flag(known_flags, word))
 }
 
 /// Returns the warning for a positional argument that has no effect.

@@ -39,6 +39,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
         (condition.command(KvSet { key, value, flags }), write)
     };
+    // A dry run is a read, with the datacenter and the ACL token of the write.
     let read = common::read_before(&write);
     let dry_run = api
         .cluster
@@ -70,13 +71,14 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Find the HTTP clients that are watching any of the changed keys. Each agent tells the leader
     // about its own clients, so ask the leader.
     let reports = applied::reports(&api, &prefix, &write.caller).await?;
-    let recurse = false;
+    // Each change is to a single key, not to a prefix.
+    let is_prefix = false;
     let listeners = reports
         .iter()
         .flat_map(|node| &node.report.listeners)
         .filter(|listener| {
             first_key_from(changes, listener.key.as_bytes())
-                .is_some_and(|key| listener.follows(key, recurse))
+                .is_some_and(|key| listener.follows(key, is_prefix))
         });
     let result = DryRun {
         refused: String::new(),
@@ -95,6 +97,9 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 /// Returns the first changed key that sorts at or after `start`. `changes` must be sorted by key.
+///
+/// The keys that begin with `start` sort first among those, so this one key shows whether the key
+/// or prefix `start` has a change.
 fn first_key_from<'a>(changes: &'a [KeyDiff], start: &[u8]) -> Option<&'a [u8]> {
     let first = changes.partition_point(|change| change.key.as_bytes() < start);
     changes.get(first).map(|change| change.key.as_bytes())

@@ -46,22 +46,22 @@ pub(super) async fn versions(
     let limit = versions_limit(call)?;
     let before = number(call, "before")?.map_or(END_OF_HISTORY, Index);
     let has_values = !call.params.is_off("values");
-    let older_query = query::kv_versions(target(call), before, limit, has_values);
+    let query_with_before = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
-    let newer_query = query::kv_versions_after(target(call), after, limit, has_values);
+    let query_with_after = query::kv_versions_after(target(call), after, limit, has_values);
     // A query to the servers takes only one of the bounds `after` and `before`. If both are given,
     // send `before`, and apply `after` to the result.
-    let wants_newer = after.0 > 0 && !call.params.has("before");
-    let query = if wants_newer {
-        newer_query
+    let sends_after = after.0 > 0 && !call.params.has("before");
+    let query = if sends_after {
+        query_with_after
     } else {
-        older_query.clone()
+        query_with_before.clone()
     };
     let found = match api.read(query, options).await {
         // Older versions of Tribune cannot filter a key's history by `after`. Read the history
         // without that filter, and apply it below.
-        Err(error) if wants_newer && error.is_unknown_request() => {
-            api.read(older_query, options).await?
+        Err(error) if sends_after && error.is_unknown_request() => {
+            api.read(query_with_before, options).await?
         }
         found => found?,
     };
@@ -198,16 +198,16 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         cas,
     });
     let written = common::propose(&api, command, &write).await?;
-    let mut locked_keys = Vec::new();
-    // `audited_keys` is `Some` whenever the undo targets a key prefix, even if the audit log is
-    // off. So the lookup of locked keys below does not depend on auditing.
     if let Some(audited_keys) = audited_keys {
         audited_keys.name(&api).await;
-        // The undo has skipped the keys that a session has locked, but its result does not name
-        // them. Look them up for the client.
-        locked_keys =
-            held::names(&held::rows(&api, &target.key, common::read_before(&write)).await);
     }
+    // The undo of a prefix has skipped the keys that a session has locked, but its result does not
+    // name them. Look them up for the client.
+    let locked_keys = if target.is_prefix {
+        held::names(&held::rows(&api, &target.key, common::read_before(&write)).await)
+    } else {
+        Vec::new()
+    };
     Ok(Reply::json(
         &WrittenAndHeld {
             written,
@@ -243,8 +243,8 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
-    // Read the history again, with the write's datacenter and token, to name the purged keys in the
-    // audit log.
+    // Read the history after the purge, to name the purged keys in the audit log. `read_before`
+    // only supplies the write's datacenter and token.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster

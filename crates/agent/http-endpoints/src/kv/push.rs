@@ -63,6 +63,7 @@ struct Push {
 }
 
 impl Push {
+    /// Builds a push from a request: parses it, and plans the steps if it is a staged rollout.
     async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
         let prefix = common::allowed_target(api, &call)?.key;
         let write = options::write_of_keys(&call, &api.config)?;
@@ -81,6 +82,7 @@ impl Push {
             call.notes.name(label, &edit.key);
         }
         let edits = validate_edits(api, sent)?;
+        // The steps of a staged rollout depend on the nodes, so planning reads from the cluster.
         let plan = match rollout {
             Some(rollout) => Some(Arc::new(rollout.plan(api, &write, &prefix, &edits).await?)),
             None => None,
@@ -306,6 +308,7 @@ impl RolloutParams {
         let filter = filter.map_err(|error| HttpError::bad(format!("to: {error}")))?;
         let message =
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
+        // Without `percent`, all nodes that the filter selects form one step.
         let mut percents =
             parse_percents(percent.unwrap_or("100")).ok_or(HttpError::bad(message))?;
         // A rollout ends with an extra step that reaches all nodes. Without a node filter, a step
@@ -341,6 +344,7 @@ impl RolloutParams {
         changed_keys.order();
         let contains_change = |synced_prefix: &Key| has_key_under(&changed_keys, synced_prefix);
 
+        // Read which nodes match the filter, and which nodes sync keys under the prefix.
         let query = Query::Catalog(CatalogQuery {
             filter: self.filter,
             ..Catalog::Nodes.into()
@@ -366,6 +370,7 @@ impl RolloutParams {
             return Err(HttpError::new(StatusCode::FORBIDDEN, message));
         }
 
+        // Select the live nodes that match the filter and sync a changed key.
         let selected = followers.iter().filter(|follower| {
             !follower.is_down
                 && follower.prefixes.keys().any(contains_change)
@@ -377,7 +382,8 @@ impl RolloutParams {
             .iter()
             .map(|follower| follower.node.folded())
             .collect();
-        if nodes.is_empty() && !changed_keys.is_empty() {
+        let changes_reach_no_node = nodes.is_empty() && !changed_keys.is_empty();
+        if changes_reach_no_node {
             let message = match critical.first() {
                 Some(first) => {
                     format!("{} and all other selected nodes {ALL_CRITICAL}", first.node)

@@ -76,6 +76,9 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Returns the CA roots through the agent's cache, so that a client agent can answer even while no
 /// server is reachable.
+///
+/// The reply's cache headers are fixed: they report a hit with current data, also if the read has
+/// bypassed the cache, as on a server or with `?consistent`.
 pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut options = Options::parse(&call, &api.config)?;
     options::own_datacenter(&call.params, &api.config)?;
@@ -111,9 +114,9 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
     // A client may read the CA configuration and send it back, but must not change its `State`
-    // field. When the configuration is read, `State` is just a copy of the key `test_state` in
-    // `Config`, if there is such a key. So `State` is unchanged if it still equals that key's
-    // value.
+    // field. A read returns `State` as a copy of the key `test_state` in `Config`. A client that
+    // sends both back unchanged therefore sends equal values, so the stored configuration is not
+    // consulted.
     let test_state = request
         .config
         .as_ref()

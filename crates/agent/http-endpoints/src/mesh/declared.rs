@@ -187,11 +187,13 @@ impl Declarations<'_> {
         if !addressed_to.eq_ignore_ascii_case(selected) || actual.leads_to(selected) {
             return false;
         }
-        // A call may end in another datacenter simply because the proxy's upstream names that
-        // datacenter. So such a call counts as rerouted only if the proxy has an upstream for
-        // `selected` in the local datacenter.
         let ends_locally = actual.datacenter.is_empty();
-        ends_locally || has_local_upstream(proxy, selected, self.datacenter)
+        if ends_locally {
+            return true;
+        }
+        // The call ends in another datacenter. That is no rerouting if the proxy's upstream itself
+        // names that datacenter, so it counts only if the proxy asks for the local service.
+        has_local_upstream(proxy, selected, self.datacenter)
     }
 
     /// Returns the services that `*` stands for at an ingress gateway, or none if no gateway uses

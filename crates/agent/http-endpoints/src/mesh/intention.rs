@@ -187,10 +187,11 @@ async fn change(
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
     // Only intentions that are written by their legacy id get a creation and an update time.
-    let now = if id.is_empty() {
-        String::new()
-    } else {
+    let is_by_legacy_id = !id.is_empty();
+    let now = if is_by_legacy_id {
         GoTime::from_unix_ms(wall_ms()).to_string()
+    } else {
+        String::new()
     };
     sent.id = id.to_owned();
     sent.created_at = now.clone();
@@ -212,10 +213,10 @@ async fn change(
     // so free it before waiting.
     drop(sent);
     write(api, call, EntryWrite::Intention(kind, json)).await?;
-    let response = if id.is_empty() || kind == IntentionWrite::Delete {
-        true.into()
-    } else {
+    let response = if is_by_legacy_id && kind != IntentionWrite::Delete {
         json!({ "ID": id })
+    } else {
+        true.into()
     };
     Ok(reply(api, call, &response))
 }
@@ -251,21 +252,18 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .filter(|(_, name)| is_match(&intention, name))
             .count();
-        if match_count > 0 {
-            let shown = intention.shown();
-            let decoded_bytes =
-                size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
-            // Measure how much JSON the intention adds to the response. Wrapping it in two arrays
-            // gives it the same indentation as it will have there.
-            let json_bytes = match_count * to_json(&[[&shown]], layout).len();
-            // Count twice the size, because the decoded intention and its JSON are each kept in a
-            // growing vector that may be half empty.
-            found.memory.add(2 * (decoded_bytes + json_bytes))?;
-            matched.push((intention, shown));
+        if match_count == 0 {
+            continue;
         }
+        let shown = intention.shown();
+        // The two arrays give the JSON the same indentation as it will have in the response.
+        let json_bytes = match_count * to_json(&[[&shown]], layout).len();
+        found.memory.add(match_bytes(&intention, json_bytes))?;
+        matched.push((intention, shown));
     }
     matched.order_by_cached_key(|(intention, _)| intention.rank());
 
+    // Group the intentions by requested name. One intention may appear under several names.
     let matches_of = |name: &str| {
         matched
             .iter()
@@ -279,6 +277,14 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .map(|(given, name)| (*given, matches_of(name)))
             .collect(),
     ))
+}
+
+/// Estimates the memory for a matching intention that adds `json_bytes` to the response.
+fn match_bytes(intention: &Intention, json_bytes: usize) -> usize {
+    let decoded_bytes = size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
+    // Count twice the size, because the decoded intention and its JSON are each kept in a growing
+    // vector that may be half empty.
+    2 * (decoded_bytes + json_bytes)
 }
 
 /// Parses the `by` parameter: true if the names are sources, and false if they are destinations.

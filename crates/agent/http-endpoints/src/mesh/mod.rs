@@ -78,7 +78,9 @@ impl Entries {
                 .await
                 .map_err(HttpError::with_meta)?;
             let mut memory = AnswerMemory::new(api, call);
-            // On a server, the rows are shared with the replicated state and take no extra memory.
+            // A server shares the rows of its own datacenter with the replicated state, so they
+            // take no extra memory. A client agent, or a request for another datacenter, receives a
+            // copy over the network.
             let is_copy = !api.config.role.server || api.membership.is_remote;
             let row_bytes =
                 |row: &Arc<EntryRow>| size_of_val(row) + if is_copy { row.bytes() } else { 0 };
@@ -127,6 +129,7 @@ async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpEr
         .call(&call.caller, MeshCall::Write(write))
         .await?
     else {
+        // The other outcome of a write is `NotNow`: its `cas` index did not match.
         return Ok(false);
     };
     for key in &changed_keys {

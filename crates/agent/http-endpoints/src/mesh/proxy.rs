@@ -45,6 +45,8 @@ const FORMAT_WITH_CONFIRMATIONS: u32 = 3;
 /// the newest version of the update format that the proxy understands. `running` means that the
 /// proxy is reconnecting.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    // The updates include the service's certificate and key, so they must not get around a block
+    // of the certificate route.
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(FORMAT_DEFAULT);
     let uses_default_token = call.caller == api.security.access.default_token();
@@ -126,7 +128,9 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                 }
             }
             // This report holds only the numbers of calls, without details such as latencies.
-            // Forward the numbers to the leader.
+            // Forward them to the leader with `ReportTraffic`, the older signal for such numbers.
+            // Despite its name, `Signal::ReportCalls` carries the detailed statistics of
+            // `Report::Traffic`.
             Report::Calls(service, sources) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)
@@ -200,6 +204,8 @@ pub(crate) async fn add_defaults(
     )
     .await
     else {
+        // The defaults could not be read. Report a possible change after a pause, so that a caller
+        // that waits for one tries again.
         return boxed(sleep(DEFAULTS_WAIT_MAX));
     };
     if !entries.is_empty() {

@@ -115,7 +115,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // rule, so ask the servers whether they would allow one.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
-        // Only a conflict means that a rollout is under way, so other outcomes are ignored.
+        // Only a conflict means that a rollout is under way. The trial push serves just to detect
+        // that, so its other refusals and errors do not fail the dry run.
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
             return Err(HttpError::new(StatusCode::CONFLICT, message.clone()));
         }
@@ -153,6 +154,9 @@ async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
     ))
 }
 
+/// A valid archive with its restore permit, or the reason why it is unreadable or invalid.
+type ArchiveOrInvalid = io::Result<(CheckedArchive, OwnedSemaphorePermit)>;
+
 /// Reads and validates the snapshot archive in a request body. The returned permit limits the
 /// number of concurrent restores.
 ///
@@ -163,7 +167,7 @@ async fn read_archive(
     api: &Api,
     body: RequestBody,
     scope: RestoreScope,
-) -> Result<io::Result<(CheckedArchive, OwnedSemaphorePermit)>, HttpError> {
+) -> Result<ArchiveOrInvalid, HttpError> {
     let busy = |_| HttpError::busy("other restores are in progress: try again later");
     let permit = api
         .budgets
@@ -241,19 +245,21 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
 
-    // After a full or ACL restore, tell the agents to register their services again. If the request
-    // has `?dc=`, `api` stands for that other datacenter. Its agents are not in our gossip pool, so
-    // one of its servers has to send the event.
-    if !is_keys_only && api.membership.is_remote {
-        let announce = ServerCall::SendEvent {
-            name: resync::EVENT.into(),
-            payload: Vec::new(),
-        };
-        // A failure can be ignored, because the agents also register their services again at their
-        // next full sync.
-        let _ = api.cluster.call(announce, call.caller.clone()).await;
-    } else if !is_keys_only {
-        resync::announce(&api.membership.lan, api.local.clone()).await;
+    // After a full or ACL restore, tell the agents to register their services again.
+    if !is_keys_only {
+        if api.membership.is_remote {
+            // The request has `?dc=`. The agents of that datacenter are not in our gossip pool, so
+            // one of its servers has to send the event.
+            let announce = ServerCall::SendEvent {
+                name: resync::EVENT.into(),
+                payload: Vec::new(),
+            };
+            // A failure can be ignored, because the agents also register their services again at
+            // their next full sync.
+            let _ = api.cluster.call(announce, call.caller.clone()).await;
+        } else {
+            resync::announce(&api.membership.lan, api.local.clone()).await;
+        }
     }
 
     let client = call.transfer.client;

@@ -32,6 +32,8 @@ const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let layout = api.layout(&call.params);
+    // With `?dc=`, `api.config` names the requested datacenter, and `audience.is_remote` is true if
+    // this agent runs in a different one.
     let audience = audience(&api);
     let request = ask_server(&api, audience, &call.caller);
     // A server diagnoses its own datacenter in-process. Other requests go over the network, and
@@ -63,6 +65,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let remote_datacenter = audience.is_remote.then_some(datacenter.as_str());
             of_old_servers(datacenter, &rows, remote_datacenter)
         }
+        // This server was asked in-process, so the error cannot mean that no server is reachable.
         Err(error) if is_diagnosed_here => return Err(error.into()),
         Err(error) => without_answer(&api, audience, error).await?,
     };

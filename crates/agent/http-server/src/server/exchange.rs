@@ -8,8 +8,8 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use futures_util::future::Either as Choice;
-use http_body_util::{BodyExt as _, Either};
+use futures_util::future::Either as EitherFuture;
+use http_body_util::{BodyExt as _, Either as EitherBody};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Request, Response, StatusCode};
@@ -32,8 +32,8 @@ pub(super) fn answer<S: Service>(
     transfer.request_begins();
     transfer.set_awaits_answer(true);
     let answering = match refusal(&request) {
-        Some(refusal) => Choice::Left(ready(Ok(refusal))),
-        None => Choice::Right(service.clone().serve(transfer.clone(), request)),
+        Some(refusal) => EitherFuture::Left(ready(Ok(refusal))),
+        None => EitherFuture::Right(service.clone().serve(transfer.clone(), request)),
     };
     let transfer = transfer.clone();
     answering.map(move |answer| {
@@ -88,18 +88,19 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
 /// the flag at once, because hyper receives the whole body together with the response.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     // A `ReplyBody` is `Left` if it is complete, and `Right` if it is streamed.
-    let is_streamed = matches!(body, Either::Right(_));
+    let is_streamed = matches!(body, EitherBody::Right(_));
     transfer.set_awaits_answer(is_streamed);
-    let Either::Right(parts) = body else {
+    let EitherBody::Right(parts) = body else {
         return body;
     };
     let guard = OpenStream(transfer);
-    // The closure changes no error. It exists only to own the guard for as long as the body lives.
+    // `map_err` serves only to attach the guard to the body, and changes no error. The closure owns
+    // the guard, so the guard is dropped together with the body.
     let parts = parts.map_err(move |error| {
         let _held = &guard;
         error
     });
-    Either::Right(parts.boxed_unsync())
+    EitherBody::Right(parts.boxed_unsync())
 }
 
 impl Drop for OpenStream {

@@ -223,8 +223,11 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Serves requests until the connection is idle, and then returns the stream with any bytes of
-    /// the next request that were already read. Returns `None` if the connection has ended.
+    /// Serves requests until the connection is idle. Returns `None` if the connection has ended.
+    ///
+    /// Otherwise returns what `keep` needs to resume it: the stream, the encoder of its request
+    /// lines, and the bytes of the next request that were already read. `read_so_far` holds the
+    /// last two.
     async fn serve_until_idle<T: Stream>(
         &self,
         stream: T,
@@ -277,12 +280,13 @@ impl<S: Service> Server<S> {
         let (stream, lines) = parts.io.into_inner().into_parts();
         let is_idle = parts.read_buf.is_empty();
         let had_earlier_request = transfer.requests() > 0;
-        // Keep an idle connection open, because the caller applies a longer timeout to it. After an
+        // An idle connection stays open, because `keep` applies a longer timeout to it. After an
         // earlier request, idle time has used up part of hyper's header timeout, so the client gets
-        // a fresh one. Otherwise the client has had the full time to send its headers.
+        // a fresh one.
         if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }
+        // The client has had the full time for the headers of its first request.
         refuse(stream, HEAD_TOO_SLOW).await;
         None
     }

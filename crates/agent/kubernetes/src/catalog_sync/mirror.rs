@@ -54,16 +54,13 @@ impl<'a, T: Object> Mirror<'a, T> {
         self.follow_from(kubernetes, Progress::Starting).await
     }
 
-    /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. It retries
-    /// after every error, even if the very first request is denied. Use it for objects that are
-    /// first needed when the catalog sync is already running, so that a missing permission does not
-    /// stop the sync.
+    /// Keeps this in-memory copy of Kubernetes objects up to date, and retries after every error,
+    /// even if the very first request is denied. Use it for objects that are first needed when the
+    /// catalog sync is already running, so that a missing permission does not stop the sync.
+    ///
+    /// It never returns. The return type is that of `follow_from`, which does the work.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        // If the Kubernetes API server denies a request, `follow_from` gives up in the state
-        // `Starting`, but retries in any other state. We want it to retry, so start in `Failing`.
-        // The string is the last error that was logged, and there is none yet.
-        let progress = Progress::Failing(String::new());
-        self.follow_from(kubernetes, progress).await
+        self.follow_from(kubernetes, Progress::StartingLate).await
     }
 
     async fn follow_from(
@@ -163,6 +160,8 @@ impl<'a, T: Object> Mirror<'a, T> {
 #[derive(PartialEq)]
 enum Progress {
     Starting,
+    /// Like `Starting`, but the sync is already running, so a refusal is retried.
+    StartingLate,
     Following,
     /// Holds the message of the error that was last logged.
     Failing(String),

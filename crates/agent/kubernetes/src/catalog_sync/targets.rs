@@ -92,6 +92,7 @@ impl<'a> TargetSource<'a> {
         if self.service.spec.kind == ServiceType::ExternalName && targets.is_empty() {
             remarks.push(Remark::ExternalName);
         } else if self.addresses == Addresses::Unset && self.differs_from_consul(&targets) {
+            // The user has not chosen which addresses to register, so those of the pods are used.
             remarks.push(Remark::DiffersFromConsul);
         }
         targets
@@ -192,6 +193,7 @@ impl<'a> TargetSource<'a> {
             // The annotation `service-port` selects none of the service's ports. A number is then
             // registered unchanged, and a name yields `None`.
             (None, Some(_)) => self.chosen_number(),
+            // Without the annotation any port matches, so this service has no ports at all.
             (None, None) => Some(NO_PORT),
         }
     }
@@ -205,7 +207,8 @@ impl<'a> TargetSource<'a> {
         if chosen == port.name {
             return true;
         }
-        // Consul's sync registers a numeric annotation unchanged, even if it matches a port.
+        // Consul's sync registers a numeric annotation unchanged, even if it matches a port. To do
+        // the same, a number selects no port in that mode, and `port_to_register` uses it as it is.
         let translates_numbers = !matches!(self.addresses, Addresses::Consul(_));
         translates_numbers && chosen == port.number.to_string()
     }

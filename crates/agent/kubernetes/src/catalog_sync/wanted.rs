@@ -126,6 +126,7 @@ impl<'a> DesiredCatalog<'a> {
         remarks: &mut Vec<Remark>,
     ) {
         let annotations = ServiceAnnotations(&service.metadata.annotations);
+        // `service-sync` is `Ok(Some(_))` if set, `Ok(None)` if absent, and `Err` if invalid.
         let sync_annotation = annotations.sync();
         let is_opted_out = matches!(sync_annotation, Ok(Some(false)));
         if is_opted_out {
@@ -154,14 +155,15 @@ impl<'a> DesiredCatalog<'a> {
             return;
         };
 
-        // If an annotation is invalid, `template` is an `Err`. The loop then registers nothing, and
+        // If an annotation is invalid, there is no template. The loop then registers nothing, and
         // only keeps the service's existing instances from being deregistered.
-        let template = sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
+        let template_or_error =
+            sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {
             let endpoint_id = format!("{}.{}.{}", name.name, name.namespace, target.address);
             lacks_port |= target.port.is_none();
-            let (Ok(template), Some(port)) = (&template, target.port) else {
+            let (Ok(template), Some(port)) = (&template_or_error, target.port) else {
                 self.kept_endpoints.insert(endpoint_id);
                 continue;
             };
@@ -175,7 +177,8 @@ impl<'a> DesiredCatalog<'a> {
             self.instances.insert(instance.id.clone(), instance);
         }
 
-        let error = match template {
+        // Report why endpoints were only kept instead of registered.
+        let error = match template_or_error {
             Err(error) => error,
             Ok(_) if lacks_port => ServiceError::NoSuchPort,
             Ok(_) => return,

@@ -32,6 +32,11 @@ use tribune_client::Client;
 use tribune_config::runtime::BalancerConfig;
 use tribune_front_door::{CertificateFile, Cluster, FileReporter, RemoteAgent};
 
+/// How long the command waits at its start for an earlier process to release a port.
+const PORT_WAIT_AT_START: Duration = ENDING_TIME_MAX;
+/// How long a reload of the configuration waits for a port that is still in use.
+const PORT_WAIT_AT_RELOAD: Duration = ENDING_TIME_OPTIONAL;
+
 pub const COMMAND: Command = Command {
     name: "lb",
     synopsis: "Balances the requests for a service over its instances",
@@ -80,7 +85,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (log, telemetry) = install_log("info", is_json)?;
     rlimit::raise();
     let client = if settings::has_own_datacenter(flags, &configs) {
-        // The balancers' settings hold `-datacenter`, so the client stays in the local one.
+        // `-datacenter` selects only the services to balance, and is in the balancers' settings.
+        // The client stays in the local datacenter, from which a front door's certificates must
+        // come.
         console.client(&flags.without("datacenter"))?
     } else {
         console.client(flags)?
@@ -113,7 +120,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 () = stop_signals.next() => break,
             };
             let outcome = match new_configs {
-                Ok(configs) => balancing.apply(configs, ENDING_TIME_OPTIONAL).await,
+                Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
                 Err(failure) => Err(failure),
             };
             report_reload(console, reloaded_part(flags), outcome);
@@ -149,7 +156,7 @@ fn signal_failure(error: std::io::Error) -> Failure {
 
 async fn listen_for_status(address: &str) -> Result<TcpListener, Failure> {
     let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
-    let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
+    let listener = listen(&address, PORT_WAIT_AT_START).await.map_err(failed)?;
     listener.set_nonblocking(true).map_err(failed)?;
     TcpListener::from_std(listener).map_err(failed)
 }
@@ -194,7 +201,7 @@ impl Balancing {
             reporters: Vec::new(),
         };
         balancing.location = balancing.read_location().await;
-        balancing.apply(configs, ENDING_TIME_MAX).await?;
+        balancing.apply(configs, PORT_WAIT_AT_START).await?;
         Ok(balancing)
     }
 

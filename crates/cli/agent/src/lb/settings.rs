@@ -257,6 +257,7 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     if config_paths.is_empty() {
         return match parse(json!({}), flags) {
             Ok(config) => Ok(vec![config]),
+            // This mistake is inside the filter expression, not in the use of the flags.
             Err(error @ BalancerError::Filter(_)) => Err(Failure::text(error.to_string())),
             Err(error) => Err(Failure::with_usage(error.to_string())),
         };
@@ -281,8 +282,9 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Returns true if `-datacenter` selects only the datacenter of the services to balance, instead of
-/// sending all requests of the HTTP client there.
+/// Returns true if the balancers have their own `datacenter` setting, separate from the HTTP
+/// client's. `-datacenter` then goes into their `load_balancer` blocks, where it selects only the
+/// services to balance, and the client stays in the local datacenter.
 ///
 /// A `FrontDoor` (a load balancer that routes to many services) needs this, because its
 /// certificates must come from the local datacenter. So does `-config-file`, which may define one.

@@ -52,19 +52,18 @@ pub fn routes(answer: &[u8]) -> String {
 fn condition_regex() -> Result<Regex, regex_lite::Error> {
     // One character of a JSON string: an escape, or anything but a quote or a backslash.
     const JSON_CHAR: &str = r#"(?:\\.|[^"\\])"#;
-    // We search for conditions such as `header NAME is "VALUE"`, in order to hide `VALUE`. The
-    // conditions appear inside JSON strings, where a quote is written as `\"` and a backslash as
-    // `\\`. The next two patterns match those escaped forms.
-    const QUOTE: &str = r#"\\""#;
-    const BACKSLASH: &str = r"\\\\";
-    // One character of a JSON string that stands for neither a quote nor a backslash.
+    // A quote in a condition, which JSON writes as the two characters `\"`.
+    const JSON_QUOTE: &str = r#"\\""#;
+    // A backslash in a condition, which JSON writes as the two characters `\\`.
+    const JSON_BACKSLASH: &str = r"\\\\";
+    // Any other character of a condition: a JSON escape such as `\n`, or an unescaped character.
     const PLAIN_CHAR: &str = r#"\\[^"\\]|[^"\\]"#;
 
     let subject = format!("(?:header|parameter) {JSON_CHAR}*?");
     // This pattern matches the part `is "VALUE"` of a condition. A quote within the value is
     // escaped twice: once in the condition, and again by JSON. For example, the value `a"b` appears
     // in the JSON string as `is \"a\\\"b\"`.
-    let exact = format!("is {QUOTE}(?:{BACKSLASH}{JSON_CHAR}|{PLAIN_CHAR})*{QUOTE}");
+    let exact = format!("is {JSON_QUOTE}(?:{JSON_BACKSLASH}{JSON_CHAR}|{PLAIN_CHAR})*{JSON_QUOTE}");
     let pattern = format!("matches {JSON_CHAR}*");
     Regex::new(&format!("({subject}) (?:{exact}|{pattern})"))
 }

@@ -137,8 +137,9 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let error_prefix = "Error listing the differences";
     let mut by_datacenter = Vec::<Differences>::new();
-    // Each problem, such as stopped replication, becomes one line of the command's error message.
-    let mut problems = Vec::new();
+    // The lines of the command's error message: stopped replication, datacenters that cannot be
+    // asked, and advice on the rows that differ.
+    let mut error_lines = Vec::new();
     let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
         None => {
@@ -146,7 +147,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let statuses =
                 console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), error_prefix)?;
             let statuses: Vec<DatacenterStatus> = decode(statuses, error_prefix)?;
-            problems.extend(statuses.iter().flat_map(stopped_replication_warnings));
+            error_lines.extend(statuses.iter().flat_map(stopped_replication_warnings));
             statuses.into_iter().map(|status| status.name).collect()
         }
     };
@@ -155,7 +156,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let error_prefix = format!("Cannot ask {name}");
         match console.wait(raw::get(&client, COPIES_ROUTE, "", &[]), &error_prefix) {
             Ok(differences) => by_datacenter.push(decode(differences, &error_prefix)?),
-            Err(Failure { text, .. }) => problems.extend(text),
+            Err(Failure { text, .. }) => error_lines.extend(text),
         }
     }
     show(
@@ -164,14 +165,14 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         by_datacenter.as_slice(),
         |by_datacenter| by_datacenter.iter().map(describe).collect(),
     );
-    problems.extend(by_datacenter.iter().flat_map(advice));
-    if problems.is_empty() {
+    error_lines.extend(by_datacenter.iter().flat_map(advice));
+    if error_lines.is_empty() {
         if !as_json {
             console.line("No copy keeps a row that differs from its source");
         }
         return Ok(());
     }
-    Err(failure_for_problems(&problems, &by_datacenter))
+    Err(failure_for_problems(&error_lines, &by_datacenter))
 }
 
 /// Reports `problems`, with an exit code that tells whether any rows differ.
@@ -299,9 +300,8 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let report: Promotion = decode(console.wait(request, error_prefix)?, error_prefix)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        // `-force` cannot help if the servers are too old to support promotion. The agent signals
-        // that case by leaving `previous`, the name of the current primary, empty.
-        let can_be_forced = !report.previous.is_empty();
+        // `-force` cannot help if the servers are too old to support promotion.
+        let can_be_forced = !has_old_servers(&report);
         let unless = if can_be_forced { " without -force" } else { "" };
         return Err(Failure {
             code: EXIT_FINDINGS,
@@ -309,6 +309,12 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         });
     }
     Ok(())
+}
+
+/// Returns true if the servers are too old to support promotion. The agent signals that by leaving
+/// `previous`, the name of the current primary, empty.
+fn has_old_servers(report: &Promotion) -> bool {
+    report.previous.is_empty()
 }
 
 fn promotion_text(report: &Promotion) -> String {
@@ -334,7 +340,7 @@ fn promotion_text(report: &Promotion) -> String {
         format!("{datacenter} is already the primary datacenter")
     } else if report.is_done {
         format!("{datacenter} is now the primary datacenter, instead of {previous}")
-    } else if previous.is_empty() {
+    } else if has_old_servers(report) {
         format!("{datacenter} cannot become the primary")
     } else {
         format!("{datacenter} would become the primary, instead of {previous}")
