@@ -224,7 +224,7 @@ async fn forward_updates(
 
 /// Forwards the updates of one subscription to the proxy. Returns when the subscription ends, or
 /// when there is memory again for a plan that the proxy has missed. The caller then subscribes
-/// anew, which resends the whole plan.
+/// again, which resends the whole plan.
 async fn forward_subscription(
     api: &Api,
     mut updates: Updates,

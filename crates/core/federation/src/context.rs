@@ -48,7 +48,7 @@ pub struct ServerContext<'a> {
     /// The time since the server started.
     pub now: Duration,
     pub wall_ms: u64,
-    /// A random number, which is drawn anew for each `ServerContext`. Code that needs a unique id,
+    /// A random number, which is drawn again for each `ServerContext`. Code that needs a unique id,
     /// such as for a batch of replicated changes, uses this number and so stays deterministic in
     /// tests.
     pub random: u64,

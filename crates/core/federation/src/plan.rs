@@ -303,8 +303,8 @@ fn deleted_intentions<'a>(
         //
         // The exception is a configuration entry that conflicts with the source's, because we may
         // have kept the deleted intention in our version. When the source changes that entry again,
-        // the two versions are merged anew, and the merge needs the deletion in order to remove the
-        // intention.
+        // the two versions are merged again, and the merge needs the deletion in order to remove
+        // the intention.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {

@@ -101,7 +101,8 @@ impl VirtualHosts {
             ..
         } = *planned_listener;
         let is_inbound = role == Role::Inbound;
-        let (rule_name, allows) = ("", true);
+        let rule_name = "";
+        let allows = true;
         let allow_all = [Rule::for_all(rule_name, allows)];
         let mut fault = None;
         let mut hosts = Vec::with_capacity(planned_listener.sites.len());

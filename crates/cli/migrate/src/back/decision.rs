@@ -160,7 +160,7 @@ pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
 /// gossip pool. `migrate back -undo` needs to know, because after such a contact Consul may have
 /// accepted writes, which the undo would lose.
 ///
-/// This value is never saved. It is determined anew each time, by asking the clusters.
+/// This value is never saved. It is determined again each time, by asking the clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
     /// Consul's servers are running, but have not joined Tribune's gossip pool. Neither side lists

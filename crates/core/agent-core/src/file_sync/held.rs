@@ -58,7 +58,7 @@ impl HeldKeys {
     /// rather than a deliberate deletion.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
         // A KV key can vanish because someone deleted it, or because the cluster lost its data and
-        // was set up anew. To tell the two apart, the node saves the cluster's id along with the
+        // was set up again. To tell the two apart, the node saves the cluster's id along with the
         // names of the keys that it has read, and later checks whether the id has changed.
         //
         // Older versions of Tribune saved only the names. If the saved record (`self`) has no

@@ -34,7 +34,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(50);
 /// The upper limit of the backoff before the agent dials again, after it has failed to connect to
 /// every server.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
-/// An agent picks a server anew from time to time, so that a server that has restarted gets its
+/// An agent picks a server again from time to time, so that a server that has restarted gets its
 /// share of agents again. It first stays with a working server for a random time, between this
 /// value and twice this value.
 const STAY_MIN: Duration = Duration::from_secs(120);

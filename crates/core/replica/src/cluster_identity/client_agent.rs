@@ -245,7 +245,8 @@ impl OwnCluster {
     /// Records which servers this agent may use, and which it must avoid because they belong to a
     /// different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_live_old_server: bool) {
-        let (own_id, is_joining) = (self.id, self.is_joining);
+        let own_id = self.id;
+        let is_joining = self.is_joining;
         let is_own = |server: &&PoolServer| {
             // Nothing shows that a server without a cluster tag belongs to a different cluster.
             if server.tag == ClusterTag::Unknown {

@@ -49,7 +49,7 @@ impl ElectionTimeout {
     }
 
     /// Returns how many ticks a candidate waits before it starts another election. The wait is
-    /// random, so that two candidates do not keep splitting the vote. It is chosen anew for each
+    /// random, so that two candidates do not keep splitting the vote. It is chosen again for each
     /// term, and is shorter once a voter has rejected this candidate.
     fn candidate_ticks(&mut self, raft: &Raft<Tail>, entropy: &mut ChaCha12Rng) -> u32 {
         if self.term != raft.term {

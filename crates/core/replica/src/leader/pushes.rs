@@ -269,7 +269,7 @@ impl Pushes {
 
     /// Updates the timers of the running rollouts, and adds the commands that advance or stop them.
     fn tick_rollouts(&mut self, now: Duration, view: &View, commands: &mut Vec<PushCommand>) {
-        // `steps` is built anew, which drops the timers of steps that have ended.
+        // `steps` is built again, which drops the timers of steps that have ended.
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
             let step_number = rollout.begun.len();

@@ -264,7 +264,7 @@ impl CopyTables {
             .any(|(learned_scope, _)| learned_scope.shared_with(scope).is_some())
     }
 
-    /// True if this datacenter is about to fetch all ACL objects anew, and has missed changes to
+    /// True if this datacenter is about to fetch all ACL objects again, and has missed changes to
     /// the primary's tokens because token replication was off for a time. Turning token replication
     /// on again leads to this state, until that fetch is complete.
     ///

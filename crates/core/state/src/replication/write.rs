@@ -415,7 +415,7 @@ fn may_mark_acl_as_copy(writer: &Writer<'_>, source_lineage: Option<&Lineage>) -
     };
     // Older versions of Tribune leave ACL tables that are marked as a replica but have an empty
     // lineage. That state is read as "all ACL objects here came from the primary". Do not create it
-    // anew, or objects that were created here would pass for replicas.
+    // again, or objects that were created here would pass for replicas.
     if source_lineage.is_empty() {
         // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
         return writer.tables.system.level < LEVEL_DELETIONS;

@@ -36,7 +36,7 @@ const NAMES_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait of the blocking query for the names of all services.
 ///
 /// Several agents divide those services among themselves, and store them for use during a server
-/// outage. When such an agent joins or leaves, the services must be divided anew, but the query
+/// outage. When such an agent joins or leaves, the services must be divided again, but the query
 /// does not return. The wait is short so that this agent notices the change soon.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 

@@ -69,7 +69,7 @@ pub(super) async fn fetch_and_store_settings(
 /// both datacenters set different values for one setting, only one of the values can survive.
 ///
 /// Pass true for `is_planned` if the current primary is reachable and still acts as the primary.
-/// Its settings are then fetched anew. Otherwise, or if the fetch fails, this datacenter's stored
+/// Its settings are then fetched again. Otherwise, or if the fetch fails, this datacenter's stored
 /// copy of them is used.
 pub(crate) async fn obstacles(
     server: &dyn MeshHost,

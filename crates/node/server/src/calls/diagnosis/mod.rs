@@ -72,7 +72,7 @@ pub(super) async fn answer(
 }
 
 /// Returns the facts about the cluster's health that were last gathered, if they are still fresh.
-/// Otherwise gathers them anew.
+/// Otherwise gathers them again.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut memory = diagnosis_state(server).memory.lock().await;
     if let Some(round) = &memory.round
