@@ -90,12 +90,13 @@ impl AutomaticEntries {
     /// since then does not count.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
-            // The caller wants to know whether a new cluster can be abandoned without losing
-            // anything that a user has stored in it. A secondary datacenter can replicate its
-            // configuration entries from the primary again, so those count as automatic.
+            // The caller wants to know whether a new cluster can be abandoned without losing user
+            // data. A secondary datacenter can replicate its configuration entries from the primary
+            // again, so losing them does no harm.
             //
-            // The kinds in `kind::OWN` do not. They hold data that users write through other APIs,
-            // such as manually assigned virtual addresses.
+            // The exception is the kinds of entry that Tribune defines for itself (`kind::OWN`).
+            // They hold data that users write through other APIs, such as manually assigned virtual
+            // addresses.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

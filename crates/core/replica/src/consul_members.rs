@@ -194,10 +194,10 @@ impl ServingPolicy {
             && self.consul_quorum != ConsulQuorum::Electable
     }
 
-    /// True if clients may currently be using Consul's servers, and not this Tribune cluster:
-    /// either the cluster is withdrawn, or, whatever its mode, Consul's servers could elect a
-    /// leader. They may then have newer data, and may grant locks that this cluster still shows as
-    /// held.
+    /// True if clients may currently be using Consul's servers instead of this Tribune cluster.
+    /// That is the case if this cluster hides its servers from Consul's agents (`Mode::Withdrawn`),
+    /// or if Consul's servers could elect a leader. Consul's servers may then have newer data, and
+    /// may grant locks that this cluster still shows as held.
     pub fn is_superseded(self) -> bool {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
@@ -322,8 +322,10 @@ impl Candidate {
             return !must_catch_up_first;
         }
 
-        // Without older Tribune agents, the tag is of use only to Consul's client agents. Set it
-        // only if there are some, no Consul server can return, and this server has caught up.
+        // Only Consul's client agents may still need the tag `role=consul`, which lets them find
+        // this server. Do not set the tag if a failed Consul server may return and add this server
+        // to its own cluster. Also wait until this server has caught up and knows whether a
+        // migration has begun.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && !may_consul_return && self.is_current
     }

@@ -101,8 +101,8 @@ struct WaitingRequest {
     sent_at: Option<Duration>,
     /// How often the request was sent to the current leader.
     attempts: u32,
-    /// True if the request may already be in the log, through an earlier leader or through a copy
-    /// that this request has replaced.
+    /// True if the request may already be in the log. An earlier leader may have received it, or it
+    /// may be a client agent's retry of a request that a leader has already been sent.
     may_be_in_log: bool,
 }
 
@@ -220,8 +220,10 @@ impl Forwarding {
         self.own_origin(self.last_sequence)
     }
 
-    /// Closes the request with the id `origin`, which this server has carried out itself as the
-    /// leader. Later writes then tell the cluster that the request will not be retried.
+    /// Marks the request with the id `origin` as finished, after this server has carried it out as
+    /// the leader. The cluster remembers requests in order to recognise retries. Later writes
+    /// report in `Origin::answered` which requests are finished, so that the cluster can forget
+    /// those.
     ///
     /// Ignores the ids that a client agent has assigned, because that agent tracks them itself.
     pub fn end(&mut self, origin: Origin) {
@@ -374,8 +376,8 @@ impl Forwarding {
     }
 
     /// Removes and returns all waiting requests, for this server to execute now that it has become
-    /// the leader. They have no result yet, so their sequence numbers stay open until `end` is
-    /// called.
+    /// the leader. Each request counts as unfinished, and so may still be retried, until `end` is
+    /// called for it.
     pub fn take_all(&mut self) -> Vec<OwnRequest> {
         self.unsent.clear();
         self.waiting_bytes = 0;

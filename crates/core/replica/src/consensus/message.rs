@@ -293,8 +293,8 @@ impl SentEntries {
         });
         messages.reverse();
 
-        // Do not remember appends without entries, because a later call may use one to announce a
-        // newer commit index. Within this call, the last copy already has the newest index.
+        // Remember these appends, so that repeats of them are dropped until the next tick. Leave
+        // out appends without entries, because a repeat of one may announce a newer commit index.
         self.appends.extend(
             seen_in_this_call
                 .into_iter()

@@ -439,8 +439,8 @@ impl Consensus {
         let _ = self.node.step(message);
     }
 
-    /// True if this server can append entries now. A leader cannot while it hands over, and it
-    /// stays the leader if the transfer fails.
+    /// True if this server can append log entries now. Only the leader can, and not while it is
+    /// transferring the leadership to another server.
     pub fn accepts_entries(&self) -> bool {
         let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
         self.is_elected() && is_member && !self.is_handing_over()

@@ -20,9 +20,9 @@ use crate::message::Hello;
 /// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// How long this server drops another server's messages before it asks that server for a fresh
-/// `Hello`. The first request waits this long too, which gives a newly formed cluster time to
-/// spread its id.
+/// This server drops messages from a server whose last `Hello` (its self-description) named another
+/// cluster. That `Hello` may be outdated, so after dropping messages for this long, this server
+/// asks for a fresh one. The delay gives a newly formed cluster time to spread its id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers from which this one has received a `Hello` message, including servers of other
@@ -40,8 +40,9 @@ struct MetServer {
     /// date.
     hello: Hello,
     received_at: Duration,
-    /// When this server will next ask the other server for a fresh `Hello`. It is `None` until one
-    /// of that server's messages is dropped, and again after each request.
+    /// When to ask the other server for a fresh `Hello`, to check whether it really belongs to
+    /// another cluster. This is set when one of its messages is dropped because it seems to, and
+    /// cleared once it has been asked.
     ask_at: Option<Duration>,
 }
 
@@ -102,11 +103,11 @@ impl MetServers {
         Some(best.hello.cluster_id)
     }
 
-    /// Records that a message from the server `id` was dropped, because that server seems to belong
-    /// to another cluster.
+    /// Records that a message from the server `id` was dropped, because that server's stored
+    /// `Hello` (its self-description) names another cluster.
     ///
-    /// If it is time to ask that server for a fresh `Hello`, returns the stored one. The caller
-    /// asks by sending it back to that server.
+    /// That `Hello` may be outdated, so this function returns it from time to time, for the caller
+    /// to send back. A server that receives its own `Hello` replies with a fresh one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
         let ask_at = *met.ask_at.get_or_insert(now + ASK_AFTER);

@@ -31,8 +31,8 @@ use crate::processes::Processes;
 /// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// The maximum number of accepted servers, and also of refused servers, that this server keeps
-/// track of.
+/// This server tracks the servers that may take part in its cluster, and separately those that were
+/// not allowed to join. Each of the two lists holds at most this many servers.
 const OTHERS_MAX: usize = 64;
 
 /// A new server with the name of an existing member may be that member after a restart, or a
@@ -191,8 +191,8 @@ impl Membership {
     /// has not received the id through Raft yet. The caller passes the guess to `tick` as
     /// `wanted.id`. It matters because servers that announce different ids ignore each other.
     ///
-    /// Returns `None` if neither the leader nor this server announces an id, or if the leader is
-    /// silent and neither it nor any voter has announced one as a member.
+    /// The guess is based on the ids that the leader, the voters and this server have announced.
+    /// Returns `None` if there is no suitable id to go by.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
         let current_guess = self
             .announced_cluster(leader)

@@ -39,7 +39,8 @@ struct TokenReport {
     node: NodeName,
     /// The value of `ReportedTokens::round` when this report arrived. That counter rises whenever a
     /// restore of a backup asks all agents to report their ACL tokens again. A report with a lower
-    /// value than the counter is therefore outdated, unless its agent has left the gossip pool.
+    /// value is outdated, unless its agent has left the gossip pool and so cannot have changed its
+    /// tokens.
     round: u64,
     fingerprints: Vec<u64>,
 }

@@ -28,13 +28,16 @@ use crate::disk_health::DiskHealth;
 /// the nodes, and agents may have left while no server was running.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Gossip can take a moment to notice that an agent is back. So if a node registers in the catalog
-/// while gossip still shows it as having left, the leader waits this long before it removes the
-/// node. A leader that has itself been down for a long time also waits this long before it marks
-/// missing nodes as failed.
+/// How long the leader waits for gossip to notice that an agent is back. It waits in two cases:
+///
+/// - A node registers in the catalog while gossip still shows it as having left. The leader waits
+///   before it removes the node.
+/// - The leader has itself been down for a long time, and is still learning who is in the gossip
+///   pool. It waits before it marks the nodes that are missing from the pool as failed.
 const RETURN_TIME: Duration = Duration::from_secs(5);
 
-/// The end of a wait for gossip to catch up, until the next `tick` starts that wait.
+/// A placeholder for a deadline in `PoolNodes::awaiting_gossip`. The next call of `tick`, which
+/// knows the current time, replaces it with the real deadline.
 const WAIT_NOT_STARTED: Option<Duration> = None;
 
 /// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
@@ -124,9 +127,8 @@ pub(crate) struct PoolNodes {
     /// copied from `members`, so that the check on every write need not scan the whole pool.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
-    /// True once `members` is known to contain every member of the pool. `replica::cluster` reads
-    /// this to decide whether to start or abandon a cluster. `tick` does not: it relies on the
-    /// timers that `begin` sets, which give missing agents time to rejoin.
+    /// True once `members` is known to contain every member of the gossip pool. `replica::cluster`
+    /// reads this to decide whether to start or abandon a cluster.
     pub is_complete: bool,
     /// The lower-case names of the nodes that are waiting to be compared with the gossip pool.
     queue: BTreeSet<NodeName>,
@@ -242,7 +244,8 @@ impl PoolNodes {
 
     /// Tells whether Consul servers are alive in the pool, and whether they could elect a leader.
     pub fn consul_quorum(&self) -> ConsulQuorum {
-        // `standby_causes` includes all Consul servers, so the whole pool need not be scanned.
+        // `standby_causes` is a short list of pool members that includes all Consul servers.
+        // Searching it for the living ones is cheaper than scanning the whole gossip pool.
         let living = self
             .standby_causes
             .iter()
@@ -393,10 +396,12 @@ fn agrees_with_catalog(view: &View, member: &PoolMember) -> bool {
     commands_for_member(view, member, any_datacenter).is_empty()
 }
 
-/// True if gossip, not the catalog, may be wrong about a member whose node was just registered.
+/// `member`'s node was just registered in the catalog, and gossip disagrees with that registration.
+/// Returns true if gossip may simply be late, which can happen in two cases:
 ///
-/// An agent that has left may be back. A server with another node id may have been replaced by one
-/// with the same name, which registers itself through Raft faster than gossip spreads.
+/// - Gossip says that the agent has left. The agent may have come back since.
+/// - Gossip gives a server a different node id than the catalog does. A new server may have taken
+///   over the name, and registered itself through Raft faster than gossip spreads.
 fn may_have_outdated_gossip(view: &View, member: &PoolMember) -> bool {
     let has_other_id = view
         .catalog()

@@ -85,10 +85,12 @@ struct StepTimes {
 }
 
 impl StepTimes {
-    /// Returns the time from which a node's timeout for applying the new values is counted.
+    /// Returns the time from which a node's timeout for applying the new values of a rollout is
+    /// counted. Normally that is the start of the rollout's current step.
     ///
-    /// A further node may join the step during its `hold` time. Its timeout counts from the end of
-    /// `hold`, because counted from the start of the step, it might already have expired.
+    /// Once all nodes of the step have applied the values, the leader waits for `hold` to see
+    /// whether they do harm. A node may join the step during that wait. Its timeout counts from the
+    /// end of the wait, because it might otherwise have expired already.
     fn timeout_start(&self, hold: Duration) -> Duration {
         match self.all_applied_at {
             Some(all_applied_at) => all_applied_at + hold,
@@ -269,7 +271,9 @@ impl Pushes {
 
     /// Updates the timers of the running rollouts, and adds the commands that advance or stop them.
     fn tick_rollouts(&mut self, now: Duration, view: &View, commands: &mut Vec<PushCommand>) {
-        // `steps` is built again, which drops the timers of steps that have ended.
+        // A rollout reaches the nodes in steps, and `self.steps` records when each rollout's
+        // current step began and how far it has got. Build that map afresh, so that finished steps
+        // drop out.
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
             let step_number = rollout.begun.len();
@@ -370,9 +374,12 @@ impl Pushes {
         self.judge_witnesses(now, rollout, hold_end, timeout)
     }
 
-    /// Passes a rollout's step once each node that has the new values has reported since
-    /// `hold_end`, and stops the rollout if one stays silent for too long. The values may have
-    /// crashed a node, which gossip needs several seconds to notice.
+    /// Checks that the nodes which have received a rollout's new values are still alive. The values
+    /// may have crashed a node, which gossip needs several seconds to notice.
+    ///
+    /// `hold_end` is the end of the period in which the leader watched for harm. The rollout may
+    /// advance once each of those nodes has sent a status report since then. It is stopped if a
+    /// node stays silent for too long.
     fn judge_witnesses(
         &self,
         now: Duration,

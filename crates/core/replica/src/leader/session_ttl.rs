@@ -84,15 +84,14 @@ impl SessionTtl {
             .extend(risk.sessions.into_iter().map(|id| (id, index)));
     }
 
-    /// Keeps all sessions that are now at risk in that state until the write at `index` is applied.
-    /// That write registers a node under an id that is not in the catalog yet, so it is unknown
-    /// which sessions it ends. For example:
+    /// `at_risk` lists the sessions that an unapplied write may end. This function keeps all of
+    /// them listed until the write at `index` is applied too. That write registers a node under an
+    /// id that is not in the catalog yet, so it is unknown which sessions it ends. For example:
     ///
-    /// 1. An earlier, unapplied write gives that id to node `a`, and puts its sessions at risk.
+    /// 1. An earlier, unapplied write gives that id to node `a`, which adds the sessions of `a` to
+    ///    `at_risk`.
     /// 2. The write at `index` registers node `b` with the same id. That renames `a`, which ends
     ///    its sessions.
-    ///
-    /// `at_risk` does not say which write concerned which node id, so all its sessions are kept.
     fn prolong_pending_risks(&mut self, index: u64, applied: u64) {
         self.at_risk
             .retain(|_, earlier_index| *earlier_index > applied);

@@ -309,9 +309,10 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // Append an empty entry, so that a jump of the wall clock does not get stored data,
-            // such as ACL tokens, removed early. The age of data is the sum of the times between
-            // consecutive entries, and an empty entry has no timestamp, so the jump is left out.
+            // The wall clock has jumped ahead, which could make stored data, such as ACL tokens,
+            // expire early. The age of data is measured by adding up the gaps between the
+            // timestamps of log entries, but a gap that contains an empty entry is not counted. So
+            // append an empty entry before this write.
             let empty_entry = Vec::new();
             context
                 .consensus
@@ -447,8 +448,8 @@ fn forwarded_key(requester: Option<Requester>, origin: Option<Origin>) -> Option
     }
 }
 
-/// Decides what becomes of a write that was in the log when leadership was lost. Returns `None` if
-/// no client of this server waits for the write.
+/// Decides whether a write that was in the log when leadership was lost is sent to the next leader
+/// or fails. Returns `None` if no client of this server waits for the write.
 fn lost_logged_write(write: LoggedWrite) -> Option<LostWrite> {
     let Some(Requester::Client(request)) = write.requester else {
         return None;

@@ -148,8 +148,8 @@ type AccessorOrAddress = (Option<String>, Option<IpAddr>);
 struct FairLimit {
     /// The limit on all senders together.
     overall: RateLimit,
-    /// One share for each ACL token that was used recently. Requests without a known ACL token get
-    /// one share for each client IP address instead.
+    /// Divides the overall rate equally among the ACL tokens that were used recently. For requests
+    /// without a known ACL token, the client's IP address takes the place of the token.
     by_token_or_address: Shares<AccessorOrAddress>,
     /// One share for each client IP address, whichever ACL tokens it uses.
     by_address: Shares<Option<IpAddr>>,
@@ -179,8 +179,9 @@ impl FairLimit {
         let token_share = by_token_or_address.of(token_key, overall, now);
         let address_share = by_address.of(address, overall, now);
 
-        // Clients may borrow at most half of the overall bucket's capacity. That bounds how far all
-        // of them together can exceed the limit.
+        // A client that has used less than its fair share of the rate may be admitted even if the
+        // `overall` bucket is empty, which takes the bucket below zero. Cap that debt at half of
+        // the bucket's capacity, so that all clients together cannot exceed the limit by much.
         let debt_max = match (&token_share, &address_share) {
             (Some(token), Some(address)) if may_borrow(overall, token, address) => {
                 overall.burst / 2.0
@@ -193,10 +194,9 @@ impl FairLimit {
             return false;
         }
 
-        // The request is admitted. Also charge it to its ACL token and its address, each of which
-        // has an equal share of the overall rate limit. A used-up share is not an error here. It
-        // matters only when the overall limit is reached, because clients within their shares may
-        // then still be admitted.
+        // The request is admitted. Also charge it to its ACL token and its address, even if they
+        // have used up their fair shares of the rate. The shares matter only once the overall limit
+        // is reached, when they decide which clients may exceed it.
         if let Some(share) = token_share {
             share.take(NO_DEBT);
         }
@@ -221,8 +221,8 @@ fn may_borrow(overall: &RateLimit, token_share: &RateLimit, address_share: &Rate
     if has_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // If no other ACL token or address is active, this client alone has used up the overall limit,
-    // so it gets no requests beyond that limit.
+    // A client may exceed the overall limit only so that other clients cannot lock it out. If no
+    // other ACL token or address is active, that reason does not apply.
     has_other_tokens || has_other_addresses
 }
 

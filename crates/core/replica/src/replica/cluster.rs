@@ -72,8 +72,8 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     } else {
         Some(stored_id)
     };
-    // `is_joining` would mean that this server is still joining the gossip pool to look for a
-    // cluster. This server is past that stage, even if it is still joining the Raft cluster.
+    // `is_joining` keeps a server from introducing itself to others while it is still searching the
+    // gossip pool for a cluster. This server has finished that search.
     WantedCluster {
         id,
         is_joining: false,
@@ -165,7 +165,9 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let has_met_other_cluster = tasks.pool.has_met_servers(cluster);
     let needs_standby = if has_met_other_cluster {
         // The gossip pool has had servers of another cluster. Even if they are down, they may hold
-        // the datacenter's real data, which writes to this cluster would split in two.
+        // the datacenter's real data, and this cluster may have formed by accident. So refuse
+        // writes if this cluster is new or has no user data, or the data would be split between two
+        // clusters.
         is_young(replica) || is_unused(replica)
     } else {
         // The setting `start_in_standby` keeps a new cluster empty until Consul's data is migrated.
@@ -301,8 +303,9 @@ pub(super) fn give_way(
     // Do not drop this server's data to join another cluster while the log has unapplied entries,
     // because they may contain user data that is not visible yet.
     let has_unapplied_entries = replica.log.consensus.last_index() > replica.log.apply.at();
-    // This server decides only once it knows the whole gossip pool. The pool may contain several
-    // established clusters, and the one with the most agents must be chosen.
+    // Decide whether to abandon this cluster for an established one only once the whole gossip pool
+    // is known. The pool may contain several established clusters, and this server must join the
+    // one with the most agents.
     let decides = may_discard_log(replica, members) && replica.leadership.tasks.pool.is_complete;
     if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());

@@ -60,7 +60,9 @@ pub(super) fn request(
         return;
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
-    // Queueing fails this request if the queue is full, or an earlier copy that it replaces.
+    // `add` returns an error to deliver in two cases. If the queue is full, the error is for this
+    // request. If this request is a retry that replaces a queued one, the error is for the replaced
+    // one.
     let forwarding = &mut replica.requests.forwarding;
     if let Some(answer) = forwarding.add(request_id, work, origin, deadline) {
         effects.push(client_effect(answer));
@@ -131,9 +133,10 @@ fn response_if_unsupported(
             if command::may_write(leader_level, command).is_ok() {
                 return None;
             }
-            // Give the client the error that the leader would return, by checking the command
-            // against the data format that the cluster has enabled. This check fails too, because
-            // that format is never newer than the leader supports.
+            // The leader's version of Tribune is too old for this command. Produce the error that
+            // the leader would return, by checking the command against the data format that the
+            // cluster has enabled. That format is never newer than the leader supports, so the
+            // check yields an error.
             let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
                 outcome: Outcome::Refused(refusal),
@@ -194,8 +197,8 @@ fn answer_own_signal(
             queue_for_next_leader(replica, origin, request_id, work, deadline, effects);
             return;
         }
-        // The next leader would have to report how the transfer ended. But the queue of requests
-        // for that leader is keyed by a unique id (`origin`), and this request has none.
+        // Only the next leader can report how the transfer ended. But a request can be forwarded to
+        // that leader only if it has a unique id (`origin`). This one has none, so it fails.
         (SignalProgress::TransferBegun, None) => Err(ClusterError::LeadershipLost),
     };
     close_origin(replica, origin);
@@ -205,9 +208,9 @@ fn answer_own_signal(
     });
 }
 
-/// Records that a request of this server's own client is finished, and will not be retried. Does
-/// nothing if a client agent has assigned the `origin`, or if the request has none because this is
-/// the cluster's only server.
+/// Records that a request of this server's own client is finished, so that the cluster can stop
+/// watching for retries of it. `origin` is the request's unique id. Does nothing if the request has
+/// no id, or if the id comes from a client agent, which tracks its requests itself.
 fn close_origin(replica: &mut ReplicaState, origin: Option<Origin>) {
     if let Some(origin) = origin {
         replica.requests.forwarding.end(origin);
@@ -360,8 +363,8 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
             let now = replica.clock.now();
             let needs_another_report = !state.pushes.keep(now, replica.log.view(), report);
             if needs_another_report {
-                // Agents read `NotFound` as a request to report again soon, and not as an error.
-                // One cause is that `report` could not be stored.
+                // Despite its name, `NotFound` is not an error here. It asks the agent to send its
+                // sync status again soon. `Pushes::keep` lists the reasons for that.
                 SignalOutcome::NotFound
             } else {
                 SignalOutcome::Done

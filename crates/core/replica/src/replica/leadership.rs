@@ -91,10 +91,9 @@ impl MemberHealth {
 
 /// The progress of a transfer of leadership from this server to another.
 ///
-/// An operator can ask for a transfer (`requested`). A leader that is short of disk space also
-/// starts one itself, and holds writes back while it waits for a successor. That wait is called a
-/// takeover (`takeover_term`, `takeover_until`). `term` applies to every transfer, whatever its
-/// cause.
+/// An operator can ask for a transfer. A leader that is short of disk space also starts one itself,
+/// and holds writes back while it waits for another server to take over. The `takeover_` fields
+/// describe that wait.
 #[derive(Debug, Default)]
 pub(super) struct Transfer {
     /// An operator's request to hand the leadership to another server, as `(successor,
@@ -110,8 +109,9 @@ pub(super) struct Transfer {
     /// server to take over. It waits only once per term, so that writes are not delayed again and
     /// again if no server takes over.
     pub takeover_term: u64,
-    /// The deadline of the wait for a successor that began in `takeover_term`. Until then, a leader
-    /// that is short of disk space holds writes back instead of failing them.
+    /// A leader that is short of disk space holds writes back instead of failing them, because a
+    /// server with more space may soon take over. This is the time at which it stops waiting. It
+    /// applies only in the term `takeover_term`.
     pub takeover_until: Duration,
     /// How long each voter takes to store a log entry. This shows whether another server's disk is
     /// faster than the leader's.

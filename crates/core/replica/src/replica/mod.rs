@@ -410,8 +410,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);
-        // Set the disk space even if it has not changed. This also fails the queued writes that
-        // have waited in vain for another server to take over from a leader with a full disk.
+        // Call `set_disk_space` on every tick, even if the free space is unchanged, because it also
+        // checks a timeout. A leader with a full disk queues writes while it waits for another
+        // server to take over, and this call fails them once that wait has run out.
         transfer::set_disk_space(replica, replica.disk_space());
         transfer::tick(replica, now, effects);
     }
@@ -481,8 +482,9 @@ fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, c
         // wait for those entries too. Otherwise the first reads in a new cluster could find an
         // empty catalog.
         let must_apply_through = committed.max(role::registered_through(replica));
-        // A follower whose disk stores no new entries cannot apply the log that far, so it forwards
-        // the reads to the leader at once.
+        // The consistent reads in this batch wait until this server has applied the log up to
+        // `must_apply_through`. A follower whose disk stores no new entries cannot do that, so it
+        // forwards them to the leader at once.
         let is_stuck = replica.role.is_stuck();
         replica
             .requests

@@ -85,8 +85,9 @@ impl OpenRequests {
                 }
             }
         }
-        // A server normally learns the outcome of a forwarded write by applying its log entry. A
-        // slow disk holds that up, so unanswered requests are then sent to the leader again sooner.
+        // A server normally learns the outcome of a forwarded write by applying its log entry,
+        // which a slow disk holds up. Resending the write makes the leader reply with the outcome,
+        // so a server with a slow disk resends after a shorter time than usual.
         let cannot_apply_entries = log.consensus.has_slow_disk();
         let answers = self.forwarding.tick(now, cannot_apply_entries);
         answer_clients(answers, effects);

@@ -59,8 +59,9 @@ pub(super) fn request(
     term: u64,
     to: Option<u64>,
 ) -> Option<SignalOutcome> {
-    // The operator's request is resent until it is answered, so it may now have reached the new
-    // leader. The transfer is then done.
+    // An operator's transfer request is resent until it is answered, so this server may already be
+    // the new leader. The transfer is done if this server is the requested successor or, if none
+    // was named, if a later term has begun.
     let is_done = match to {
         Some(to) => to == replica.config.id,
         None => term < replica.role.term,
@@ -110,9 +111,9 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             fast_disk_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        // `FullDisk` with no space left, or `UnwritableDisk`. The successor needs free space, and
-        // must store log entries faster than the leader. The leader's write stays unfinished for
-        // longer and longer, so even a slow server is eventually faster.
+        // The leader's disk is completely full or unwritable. The next leader needs free space, and
+        // must store log entries faster than this one. The time measured for this leader keeps
+        // growing while its disk is stuck on an entry, so even a slow server eventually qualifies.
         _ => fast_disk_successor(replica, better_ticks_max, has_space),
     }
 }
@@ -214,9 +215,10 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // A leader with a blocked disk needs a successor with a fast disk, so it tries to measure the
-    // followers' disks at every tick. A disk that is only almost full would lose space with each
-    // measurement, so `refresh_delays` below measures less often.
+    // A leader that cannot write to its disk needs a successor with a fast disk. So at every tick,
+    // it tries to append a no-op entry and time how long the followers take to store it. On a disk
+    // that is only almost full, these entries would use up the remaining space, so `refresh_delays`
+    // below appends them less often.
     if space.is_blocked() {
         probe_disks(replica);
     }
@@ -311,7 +313,8 @@ fn hand_over_reason(replica: &ReplicaState, now: Duration, space: DiskSpace) -> 
     if replica.membership.is_leaving || has_left {
         return Some(HandOver::Leaves);
     }
-    // `forwarding` tracks since when the current leader is known, even if that is this server.
+    // A server that has only just become the leader does not hand over because of a bad disk.
+    // Otherwise the leadership would go round in circles when all servers have bad disks.
     if replica.requests.forwarding.leader_age(now) < BAD_DISK_AFTER {
         return None;
     }

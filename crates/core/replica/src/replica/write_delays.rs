@@ -75,7 +75,9 @@ impl WriteDelay {
         self.update_longest();
     }
 
-    /// Counts one tick of waiting for the awaited entry, or completes its measurement.
+    /// Times how long the voter takes to store the log entry at `awaited_index`. Counts one more
+    /// tick while the voter lacks that entry. Once the voter has it, records the result and picks
+    /// the next entry to time.
     fn time_awaited_entry(&mut self, stored_index: u64, last_index: u64) {
         let is_awaited_stored = stored_index >= self.awaited_index;
         let is_awaited_in_log = self.awaited_index <= last_index;
@@ -89,7 +91,9 @@ impl WriteDelay {
         }
     }
 
-    /// Makes the running wait the longest one, if it is as long or the old one has expired.
+    /// Updates `longest_ticks`, the longest time that the voter has recently taken to store a log
+    /// entry. The current measurement replaces that value if it is at least as long, or if the
+    /// value is older than `REMEMBERED_TICKS`.
     fn update_longest(&mut self) {
         self.longest_age_ticks += 1;
         let is_longest_outdated = self.longest_age_ticks > REMEMBERED_TICKS;

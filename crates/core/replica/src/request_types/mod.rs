@@ -76,8 +76,8 @@ impl Write {
     /// loses the leadership needs this to send its uncommitted writes to the next leader.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
         // For an HTTP request without an ACL token, the leader has stored the client's IP address
-        // in the log entry as `Source::Client`. That variant is valid only in log entries, so split
-        // it into `Source::Http` and an address for the `WriteNote`.
+        // in the log entry as `Source::Client`. That variant must not be sent to the next leader.
+        // So turn it back into `Source::Http`, and pass the address separately in a `WriteNote`.
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),
@@ -136,7 +136,8 @@ enum SentWrite {
 impl From<Write> for SentWrite {
     fn from(write: Write) -> SentWrite {
         if let Some(note) = write.note {
-            // `write.source` is not sent: the receiver takes a write with a note as `Source::Http`.
+            // The note holds the writer's address and reason, for the change history of KV keys.
+            // `WithNote` has no field for `write.source`, so the receiver assumes `Source::Http`.
             return SentWrite::WithNote(write.caller, note);
         }
         match (write.source, write.caller) {

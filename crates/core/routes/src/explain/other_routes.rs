@@ -113,10 +113,10 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.precedence.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    // Two kinds of route can win over a higher-ranked one on HTTPS. The first is a Traefik router
-    // with `tls`. The second is a route that restricts access or answers 503, which can win over
-    // that router so that its protection is not bypassed. They need different explanations, and
-    // only the second kind can accept plain HTTP.
+    // On HTTPS, a Traefik router with `tls` can win over a higher-ranked route. A route that
+    // restricts access, or answers 503 because it is misconfigured, can in turn win over that
+    // router, so that clients cannot bypass the restriction. If `winner` accepts plain HTTP, it is
+    // not a router with `tls`, so give the second explanation.
     let is_tls = false;
     let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
     if winner_accepts_plain_text {
@@ -125,8 +125,9 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     TLS_COMES_FIRST.to_owned()
 }
 
-/// True if `winner` got the request although `loser` ranks higher and is of the same kind (TCP or
-/// HTTP).
+/// True if `loser` ranks higher than `winner`, the route that got the request. That can happen, for
+/// example, if `loser` has no healthy instance. The ranks are compared only if both routes are TCP
+/// routes or both are HTTP routes.
 fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
     // The smaller rank comes first.
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()

@@ -175,7 +175,8 @@ fn strip_prefix_bytes(path: &str, prefix_bytes: usize) -> Option<Rewritten> {
 /// resolved, and the remaining escapes are in upper case. A path that is plain, with nothing to
 /// decode or resolve, is returned without a copy.
 fn to_canonical_path(sent: &str) -> Cow<'_, str> {
-    // `path::normalized` borrows only a plain path, which is canonical already.
+    // If `path::normalized` returns its input borrowed, the path has no percent-escapes and no `.`
+    // or `..` segments, so it is already canonical.
     match path::normalized(sent) {
         Cow::Borrowed(plain) => plain.into(),
         Cow::Owned(normal) => path::canonical(&normal).into(),

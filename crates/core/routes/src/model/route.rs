@@ -112,11 +112,14 @@ impl Route {
         };
         let is_template = matches!(redirect.target, RedirectTarget::Template(_));
         let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
-        // A redirect needs the rewritten path, but `request` has the original one.
+        // Only a redirect to a URL template is checked for loops. A route that rewrites the path is
+        // not checked, because its redirect is built from the rewritten path, and `request` has
+        // only the original one.
         if !is_template || self.steps.iter().any(is_rewrite) {
             return false;
         }
-        // A template declines to redirect a request to its own URL.
+        // `apply` returns `None` if the redirect would lead to the URL that the client has
+        // requested.
         redirect.apply(request).is_none()
     }
 

@@ -368,9 +368,10 @@ impl RouteReader<'_> {
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // The top-level `tags` and `filter` apply if the top-level `service` is the backend's
-        // service, or `*`. A route that names no service takes none, because each of its `split`
-        // blocks is checked separately.
+        // The load balancer's top-level `tags` and `filter` select this backend's instances if the
+        // top-level `service` is the backend's service, or `*`. An empty `service` means that only
+        // the route's `split` blocks name services, and this function is called for each of them
+        // separately.
         let is_for_all_services = self.fallback.service == "*";
         let matches_fallback = self.fallback.service == service || is_for_all_services;
         if !service.is_empty() && matches_fallback {

@@ -39,16 +39,18 @@ struct RouteOptions {
     /// True for `proto=tcp` or `proto=tcp+sni`.
     has_tcp_proto: bool,
     backend: BackendKey,
-    /// The parts that can turn a request away before the authentication in `auth`: the IP allow and
-    /// deny lists, and a `Part::Closed` for each bad option that closes the route. A `Part::Closed`
-    /// takes effect wherever it stands, and the first one is reported.
+    /// The checks that can turn a request away before the authentication in `auth`, namely the IP
+    /// allow and deny lists. The list also has a `Part::Closed` for each bad option that makes the
+    /// route unsafe to serve. The route then refuses all requests, and the first such option is
+    /// reported as the reason.
     guards: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
     prepend: Option<String>,
     weight_millionths: Option<u32>,
-    /// The option `redirect`. An error is kept until the route is built, because its effect depends
-    /// on the protocol: it drops an HTTP route, whereas any redirect closes a TCP route.
+    /// The option `redirect`. A parse error is kept until the route is built, because its effect
+    /// depends on the protocol. An HTTP route with an invalid redirect is left out. A TCP route
+    /// with any redirect is kept, but refuses its connections.
     redirect: Option<Result<Redirect, Problem>>,
     /// The names of those options in the tag that only an HTTP route can have.
     http_only: Vec<String>,
@@ -113,7 +115,7 @@ fn read_options(
     let mut options = RouteOptions::default();
     if tag.len() > ROUTING_TAG_BYTES_MAX {
         // The options of an overlong tag are not parsed, but one of them might restrict access. So
-        // close the route instead of serving it without that restriction.
+        // make the route refuse all requests, instead of serving them without that restriction.
         options.guards.push(Part::Closed(too_long()));
         return options;
     }
@@ -268,7 +270,8 @@ impl RouteOptions {
             "weight" => {
                 let weight = parse_weight(value)?;
                 self.weight_millionths = if weight > 0 { Some(weight) } else { None };
-                // The weight is stored first, because a weight above 1 only causes a warning.
+                // A weight above 1 is suspicious, but still takes effect, so this check comes after
+                // the assignment. The caller reports the error as a mere warning.
                 check_weight_is_share(weight)?;
             }
             "host" if value == "dst" => self.backend.host = HostHeader::Instance,

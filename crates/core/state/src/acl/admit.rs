@@ -35,7 +35,8 @@ use crate::{Command, Outcome, Refusal, View, prepared_query, replication};
 /// The result of admitting a write. It is one of three things: a `Denial`, `PROPOSE`, or an outcome
 /// with which to answer at once.
 type Admission = Result<Option<Outcome>, Denial>;
-/// The result of checking a catalog write: a `Denial`, `NOT_REFUSED`, or a `Refusal`.
+/// The result of checking a catalog write. A `Denial` means that the caller lacks a permission. A
+/// `Refusal` means that the write is turned down for another reason, such as a missing row.
 type CatalogVerdict = Result<Option<Refusal>, Denial>;
 
 /// The write has no immediate outcome, and should be proposed to Raft.
@@ -367,9 +368,12 @@ impl CatalogWrite<'_> {
         Ok(())
     }
 
-    /// Checks the permissions for writing a health check. The write can affect three owners, each a
-    /// node or a service instance: the check's own, the one that a special check id refers to, and
-    /// that of the check which it replaces.
+    /// Checks the permissions for writing a health check. The caller needs permission for:
+    ///
+    /// - the node or service instance that the check belongs to;
+    /// - the node or instance that the check's id refers to, if that is `serfHealth` or the id of a
+    ///   maintenance check;
+    /// - the node or instance of an existing check that the write replaces.
     ///
     /// `is_service_authorized` is true if the same request also writes the check's service, so that
     /// `authorize_service` has already asked for permission on that service.

@@ -27,8 +27,9 @@ pub fn may_ask(
     query: &Query,
 ) -> Result<(), Denial> {
     // An arm that returns early requires a permission for the whole read. The other arms yield
-    // `row_needs`, the permissions needed to see all rows, which are only counted as used. A key
-    // listing does both: `check_key_listing` may deny it, and otherwise yields its row need.
+    // `row_needs`, the permissions needed to see all rows. These are not enforced here, because
+    // forbidden rows are filtered out later. They are only added to the token's usage statistics,
+    // from which `acl suggest` proposes a policy.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {

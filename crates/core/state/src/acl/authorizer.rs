@@ -47,8 +47,8 @@ impl CompiledRule {
 
 /// A name or prefix that may need a rule in a minimal policy.
 struct Scope<'a> {
-    /// Specifies the resource type and the name or prefix that this `Scope` stands for. `Rule` is
-    /// reused for that purpose, and its field `access` is ignored.
+    /// The resource type and the name or prefix for which the minimal policy may need a rule. The
+    /// field `access` of this `Rule` is ignored.
     pattern: &'a Rule,
     /// The permissions that a token has used on exactly this name or prefix.
     uses: Vec<&'a Rule>,
@@ -144,9 +144,10 @@ impl Authorizer {
         let scopes = self.scopes_of(used);
 
         let mut rules: Vec<Rule> = Vec::new();
-        // The used permissions and the new rules that apply to the scope being visited, as those
-        // for `app/` apply to `app/db`. Names with one prefix are adjacent in sorted order, so an
-        // entry can be forgotten at the first scope to which it does not apply.
+        // The loop visits names and prefixes in sorted order. These two lists hold what applies to
+        // the current name, as `app/` applies to `app/db`: the permissions that the token has used,
+        // and the rules generated so far. Names with the same prefix are adjacent, so an item can
+        // be dropped at the first name to which it does not apply.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for Scope { pattern, uses } in scopes.into_values() {
@@ -172,9 +173,9 @@ impl Authorizer {
         rules
     }
 
-    /// Returns the highest access in `uses` that the policies still allow on the name or prefix of
-    /// `pattern`, or `Deny` if they allow none. A use is a read, a list or a write, in rising
-    /// order.
+    /// `uses` lists the accesses that a token has made in the past. Returns the highest of them
+    /// that the current policies allow on the name or prefix of `pattern`, or `Deny` if they allow
+    /// none. The accesses are read, list and write, in rising order.
     ///
     /// For a prefix, only the rule that matches the prefix itself is checked. So `app/` can be
     /// allowed even though another rule denies `app/secret`.
@@ -187,7 +188,8 @@ impl Authorizer {
             self.rule_allows(self.matching_rule(need), need)
         };
         let allowed = uses.iter().map(|rule| rule.access).filter(is_allowed);
-        // `Deny` sorts highest, but a use is a read, a list or a write, so `max` does not meet it.
+        // `Access::Deny` sorts highest, but cannot distort `max`, because `uses` holds only reads,
+        // lists and writes.
         allowed.max().unwrap_or(Access::Deny)
     }
 

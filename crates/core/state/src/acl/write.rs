@@ -368,8 +368,9 @@ fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
 }
 
 /// Records that the log entry being applied has changed an ACL row of this kind, by raising the
-/// kind's modify index. Only the entry's first change of each kind emits an event, so that change's
-/// `changes_permissions` is the one reported.
+/// kind's modify index. `changes_permissions` is true if the change may alter what some token is
+/// allowed to do. Only the entry's first change of each kind emits an event with that flag, so the
+/// caller must not rely on a later change to report it.
 fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_permissions: bool) {
     let previous_index = writer.tables.acl.indexes.changed.insert(kind, writer.index);
     if previous_index != Some(writer.index) {

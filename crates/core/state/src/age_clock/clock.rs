@@ -15,8 +15,9 @@ use crate::ids::Index;
 /// The minimum time between two `AgeMark`s, which record when log entries were written. The age of
 /// a recent entry is therefore accurate to about this much.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// Thinning out the `AgeMark`s may lower the age of a log entry by at most that age divided by this
-/// number, which is 1 %. At this precision, about 2,000 marks cover ten years.
+/// The clock records when log entries were written in a list of `AgeMark`s, which it thins out to
+/// save memory. That may make an entry seem younger, by at most one part in this many (1 %). At
+/// this precision, about 2,000 marks cover ten years.
 const PRECISION_PARTS: u64 = 100;
 /// The list of `AgeMark`s is thinned out when its length is a multiple of this number. It is not
 /// done more often, because it takes a pass over the whole list.
@@ -115,9 +116,10 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // Measure up to the advanced time, although the new mark gets the time before the
-            // advance. That gives the last entry before an idle period its own mark. A later mark
-            // would make that entry seem younger, and the data that it wrote would expire late.
+            // A mark records the time of a log entry, and the new mark would be for the previous
+            // entry. Still measure the interval up to the current entry, so that the last entry
+            // before an idle period gets its own mark. Otherwise it would share a later mark and
+            // seem younger, and the data that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -155,9 +157,10 @@ impl AgeClock {
 fn thin_out(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Without the last kept mark, its log entries would be dated by `mark`. The error is at
-        // most the time from `second_last` to `mark`, so drop the last mark if that is small
-        // compared with the age of those entries.
+        // Each mark gives the time of the log entries since the previous mark. If the last mark in
+        // `kept` is dropped to save memory, its entries get the later time of `mark`. The error is
+        // at most the time from `second_last` to `mark`. Accept that error if it is small compared
+        // with the age of those entries.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -173,7 +173,8 @@ fn mark_changed(tables: &mut Tables, index: Index) {
 /// tables that were loaded from the backup, and `highest` is the highest index in the backup.
 ///
 /// Unlike a full restore, this does not mark the ACL data as replicated from a primary datacenter.
-/// A full restore tells that from the backup's CA tables, which are not restored here.
+/// A full restore does so if the backup's CA tables hold a primary's root certificates, but those
+/// tables are not restored here.
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);

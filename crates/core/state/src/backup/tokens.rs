@@ -337,9 +337,9 @@ fn covers_permissions(
 /// ACL tables of the backup. The policies and identities of its roles are attached to the token
 /// directly, since the backup's roles may differ.
 ///
-/// If the backup has a `rollback_version` of the token, the token gets the permissions of that
-/// version back, in addition to its current ones. Otherwise it is not rolled back at all, and has
-/// only its current permissions.
+/// The operator may be restoring in order to undo a bad change to the token. So if the backup has a
+/// version of the token that is safe to go back to (see `rollback_version`), the token also regains
+/// that version's permissions.
 fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backup_index: Index) {
     let rollback = rollback_version(present, row, restored).cloned();
     let mut grants = carry_over_grants(present, row, restored, backup_index);
@@ -353,9 +353,9 @@ fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backu
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();
     }
-    // Two tokens must not share a secret, so the kept token must replace the backup's version, even
-    // one that is no `rollback_version`. Tokens are stored by accessor id, so it takes that one's
-    // id.
+    // The backup may already have a token with the same secret as `kept`, and two tokens must not
+    // share a secret. Tokens are stored by accessor id, so give `kept` the id of the backup's token
+    // in order to overwrite it.
     if let Some(saved) = same_token(restored, row) {
         kept.id = saved.id.clone();
         kept.create_index = saved.create_index;
@@ -394,9 +394,9 @@ fn carry_over_grants(
                     name: String::new(),
                 });
             }
-            // Drop a link to a role, because the backup's role may be missing or differ. This loop
-            // also visits the role's policies and identities, and attaches them to the token
-            // directly.
+            // Drop the token's link to a role, because the backup may lack that role or have a
+            // different version of it. This loop also visits the role's current policies and
+            // identities, and attaches them to the token directly.
             Grant::Link { .. } => {}
             other => grants.push(other.clone()),
         }

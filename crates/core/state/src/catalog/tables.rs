@@ -125,7 +125,9 @@ impl CatalogTables {
             self.by_connect.insert((destination, key));
         }
         self.backup_bytes.add(&row);
-        // If the caller has not unloaded an old row, at least keep the size of a backup correct.
+        // The caller should have removed any old row of this instance with `unload_service`. If it
+        // has not, still subtract the replaced row from `backup_bytes`, the running total of the
+        // rows' sizes in a backup.
         let replaced = self.services.insert(&row);
         self.backup_bytes.remove(replaced.as_ref());
         row

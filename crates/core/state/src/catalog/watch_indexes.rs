@@ -52,8 +52,8 @@ pub(crate) struct WatchIndexes {
 ///
 /// | Method | Before any service was removed | Afterwards |
 /// |---|---|---|
-/// | `of_service` | last change to a node or service | `extinct` |
-/// | `of_connect` | same as `of_service` | `extinct` |
+/// | `of_service` | last change to a node or service | last removal of a service |
+/// | `of_connect` (mesh endpoints) | same as `of_service` | last removal of a service |
 /// | `of_service_checks` | last change to the catalog | last change to the catalog |
 impl WatchIndexes {
     /// Returns the index that a blocking query for a service reports.
@@ -116,13 +116,13 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// Returns the topic (the kind of change) that raises the index of a service without instances.
-    /// A blocking query for such a service must wait on this topic too, because it has to return
-    /// when its index rises, even if its result is still empty.
+    /// Returns the topic (the kind of change) that a blocking query for a service without instances
+    /// must also wait on. Such a query reports a catalog-wide index, which changes to other
+    /// services can raise even though the result stays empty.
     ///
-    /// The topic is normally `Topic::ServiceRemoved`. If no service has ever been removed, it is
-    /// `Topic::Services`. A change to a node alone then raises the index as well, but does not wake
-    /// that topic.
+    /// That index is normally the one of the last removal of a service, so the topic is
+    /// `Topic::ServiceRemoved`. If no service has ever been removed, any change to a service raises
+    /// the index, so the topic is `Topic::Services`.
     pub fn topic_of_absent(&self) -> Topic {
         if self.no_service_ever_removed() {
             Topic::Services

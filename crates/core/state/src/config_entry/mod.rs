@@ -102,9 +102,10 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // `insert` may have given the entry new addresses on some servers only, because an older
-        // bug freed the addresses of non-ASCII names on some servers but not on others. All servers
-        // must report the same changes, so each reports every entry with such a name as changed.
+        // A configuration entry records the virtual IP addresses of the services that it names.
+        // Older versions of Tribune could wrongly free the address of a non-ASCII name on some
+        // servers, and there `insert` may have assigned a new one. All servers must report the same
+        // changes, so each reports every entry with such a name as changed.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -142,9 +143,9 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if are_pin_counts_accurate {
         catalog.virtuals.unpin(service);
     } else {
-        // In older log formats, the count of reservations cannot tell whether another configuration
-        // entry still needs the address. So search the entries themselves, and drop the whole count
-        // if none does.
+        // Older log formats do not keep an accurate count of the configuration entries that reserve
+        // this service's virtual IP address. So search the entries themselves, and reset the count
+        // if none of them reserves the address.
         if is_address_reserved(entries, service) {
             return;
         }

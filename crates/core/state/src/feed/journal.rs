@@ -48,8 +48,9 @@ pub(crate) struct FeedJournal {
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
     /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
     pub reaped: Index,
-    /// The size of the row changes recorded since the index `turned`, when all subscribers last
-    /// woke.
+    /// The size of the row changes recorded since all subscribers were last woken. Once it exceeds
+    /// half of the journal's capacity, they are woken again, so that idle ones do not fall behind
+    /// the oldest stored change.
     bytes_since_turn: usize,
     /// The KV keys that were recently deleted because the session that held them ended. Clients can
     /// list them with `HistoryQuery::SessionDeletions`, to find out why a key has disappeared.
@@ -102,8 +103,9 @@ impl Page {
             .collect();
     }
 
-    /// Returns false if this page is sure to contain no change to rows of `class`, and can be
-    /// skipped. Only the instances of one particular service are ruled out in this way.
+    /// Returns false if this page of the journal is sure to contain no change to the kind of row
+    /// that `class` describes, so that a subscriber can skip the page. The test is implemented only
+    /// for subscribers to a single service. For other kinds of row, the result is true.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance { .. }) {
             return true;
@@ -134,8 +136,9 @@ impl Page {
     }
 }
 
-/// A row change with the class of its row, by which a subscriber can skip thousands of irrelevant
-/// changes without looking at their rows.
+/// A row change, labelled with the kind of row, such as a KV key or an instance of a certain
+/// service. The label lets a subscriber skip thousands of irrelevant changes without looking at
+/// their rows.
 #[derive(Clone, Debug)]
 struct Slot {
     class: RowClass,
@@ -153,8 +156,8 @@ enum RowClass {
     Instance {
         service_hash: u16,
     },
-    /// The instances of every service. This is the class of a subscription to all services, and of
-    /// a change that moves an instance between two services.
+    /// Matches the instances of every service. It is used for a subscriber that wants all services,
+    /// and for a change that moves an instance between two services.
     AnyInstance,
     /// A configuration entry or a CA root.
     Mesh,
@@ -188,8 +191,9 @@ impl RowClass {
         }
     }
 
-    /// Returns the word index and the mask of this class's bit in [`Page::class_bits`]. Services
-    /// are spread over words 1 to 15 by the hash of their name. All other classes use word 0.
+    /// Each page of the journal has a bit set, [`Page::class_bits`], that shows which kinds of row
+    /// it contains. Returns the word index and the mask of the bit for this kind of row. Services
+    /// are spread over words 1 to 15 by the hash of their name. All other kinds use word 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
             RowClass::Instance { service_hash } => {
@@ -232,8 +236,9 @@ impl FeedJournal {
     /// Adds the row changes of a log entry to the journal. `catalogs` holds the catalog before and
     /// after the entry, if the entry may have changed it.
     ///
-    /// Returns true if the journal has turned: the caller must then wake all subscribers, so that
-    /// idle ones do not fall behind the oldest change and have to fetch all their rows again.
+    /// Returns true if the caller must wake all subscribers. That is the case when the journal was
+    /// cleared, and each time new changes have filled half of it. Otherwise idle subscribers would
+    /// fall behind the oldest stored change, and have to fetch all their rows again.
     pub fn record(
         &mut self,
         index: Index,
@@ -277,8 +282,10 @@ impl FeedJournal {
         self.turn_if_due(index, entry_bytes, must_clear)
     }
 
-    /// Counts the bytes of the log entry at `index`, and turns the journal if it was cleared or
-    /// half of it is new. Returns true if it has turned, so that all subscribers must be woken.
+    /// Counts the bytes that the log entry at `index` has added, and returns true if all
+    /// subscribers must be woken. That is the case if the journal was cleared, or if new changes
+    /// have filled half of it since they were last woken. Idle subscribers then move on to a recent
+    /// index before their old one drops out of the journal.
     fn turn_if_due(&mut self, index: Index, entry_bytes: usize, was_cleared: bool) -> bool {
         self.bytes_since_turn += entry_bytes;
         let must_turn = was_cleared || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
@@ -308,8 +315,9 @@ impl FeedJournal {
         let before = change.before.as_ref().map(RowClass::of_row);
         let after = change.after.as_ref().map(RowClass::of_row);
         let class = match (before, after) {
-            // The class changes only if an instance has moved between two services. The subscribers
-            // of both must see that, so mark the change as relevant to every service.
+            // The old and the new row differ in their `RowClass` only if an instance has moved
+            // between two services. The subscribers of both must see that, so mark the change as
+            // relevant to every service.
             (Some(before), Some(after)) if before != after => RowClass::AnyInstance,
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
@@ -348,8 +356,9 @@ impl FeedJournal {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
         // Two `move` closures below need this list, so each gets its own copy.
         let page_classes = slot_classes.clone();
-        // `whole_index` is the last write whose changes the subscriber has all received. It may
-        // also have some changes of the next write, which the last filter below removes.
+        // The subscriber has received all changes up to and including the index `whole_index`. The
+        // subscriber may also have some changes of the next write, which the last filter below
+        // removes.
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
         // Skip whole pages that are too old or irrelevant, then apply the same tests to each

@@ -193,8 +193,9 @@ pub struct Batch {
     /// subscribes to. They replace the rows that it has stored.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
-    /// The `X-Consul-Index` of a blocking query for the topic. Only an agent's cache gets it
-    /// (`FeedQuery::is_for_view`), and only if it may have changed since the cache's last request.
+    /// The `X-Consul-Index` that a blocking query for the subscribed data would report. This field
+    /// is set only if the subscriber is an agent's cache (`FeedQuery::is_for_view`), and the index
+    /// may have changed since that cache's last request.
     pub topic_index: Option<TopicIndex>,
 }
 
@@ -217,9 +218,9 @@ impl Batch {
             .chain(changed.flatten())
     }
 
-    /// True if this batch holds a snapshot that must replace the rows of a subscriber at
-    /// `position`, even if the snapshot has a lower index. A subscriber normally ignores such a
-    /// snapshot.
+    /// A subscriber normally ignores a snapshot whose index is lower than that of its own
+    /// `position`. Returns true if it must accept this batch's snapshot anyway, because its rows
+    /// may come from another cluster or include writes that the cluster has lost.
     pub fn rewinds(&self, position: Position) -> bool {
         match self.snapshot {
             // The subscriber's rows may be from another cluster, whose indexes are unrelated.
@@ -266,8 +267,10 @@ impl Batch {
         self.end.index <= position.whole_index() && cluster(self.end) == cluster(position)
     }
 
-    /// True if this batch is not a snapshot, and was read in the same cluster and epoch, and with
-    /// the same ACL permissions, as the rows of a subscriber at `position`.
+    /// True if the changes in this batch can be applied on top of the rows of a subscriber at
+    /// `position`, provided that the indexes line up. The batch must not be a snapshot. It must
+    /// come from the same cluster and the same ACL permissions as those rows, with no election,
+    /// restore or recovery in between.
     fn is_compatible_with(&self, position: Position) -> bool {
         self.end.scope == position.scope
             && self.end.epoch == position.epoch
@@ -308,8 +311,8 @@ pub enum ResetCause {
     /// This is the subscriber's first request, so it has named no index to continue from.
     Start,
     /// The subscriber's position is from this cluster, but cannot be continued. Either the server
-    /// does not remember changes that far back, or the position's epoch shows that the cluster has
-    /// lost writes that the subscriber has seen.
+    /// does not remember changes that far back, or the cluster has lost writes that the subscriber
+    /// has seen, for example in a restore.
     TooOld,
     /// The subscriber's ACL permissions have changed since its last request.
     Permissions,

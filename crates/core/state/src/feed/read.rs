@@ -140,8 +140,8 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 /// The new leader's epoch is recorded only by a later entry. A subscriber that stopped at the empty
 /// entry would have a new index with the old epoch, which could look like a loss of writes.
 fn index_to_continue_from(view: &View) -> Index {
-    // A new leader's empty entry has no timestamp, so the clock that measures the cluster's running
-    // time counts as interrupted until the next command.
+    // The age clock pauses when a log entry has no timestamp, and resumes at the next command. So a
+    // paused clock shows that the last entry was empty.
     let is_last_empty = view
         .system()
         .age_clock
@@ -154,19 +154,23 @@ fn index_to_continue_from(view: &View) -> Index {
     }
 }
 
-/// True if the cluster still has every write that a subscriber at `position` has received, which
-/// requires that the position's epoch lasted at least until the position's index. Writes can be
-/// lost in a restore, or when servers restart from old disk images.
+/// True if the cluster still has every write that a subscriber at `position` has received. Writes
+/// can be lost in a restore, or when servers restart from old disk images.
+///
+/// A position names its epoch, a stretch of the log that ends at an election, restore or recovery.
+/// The writes are intact if that epoch lasted at least until the position's index.
 fn has_all_writes_up_to(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
 
-/// Returns the 16-bit hash, as positions store it, of each epoch of the log from the index `since`
-/// on, newest first.
+/// Returns a 16-bit hash of each epoch from the index `since` on, newest first. An epoch is a
+/// stretch of the log that ends at an election, restore or recovery. A subscriber presents such a
+/// hash with its index, so that the server can detect lost writes.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
-    // The tables for replication between datacenters record the epochs, but only once all servers
-    // support that. Until then, the whole log is one epoch, whose id is taken from the cluster id.
+    // The epochs (the stretches of the log between elections, restores and recoveries) are recorded
+    // in the tables for replication between datacenters, but only once all servers support that.
+    // Until then, treat the whole log as one epoch, whose id is taken from the cluster id.
     let replication = view.copies();
     let implied_epoch = if replication.has_begun() {
         None

@@ -23,9 +23,9 @@ const ERRORS_PERCENT_MIN: u64 = 5;
 /// calls also count as failing if `BAD_CALLS_MIN` calls failed in a row over a longer time, and at
 /// least this percentage of the calls in the last few seconds failed.
 const STREAK_ERRORS_PERCENT_MIN: u64 = 50;
-/// The longest pause between two failed calls that still belong together. After it, the streak of
-/// errors starts again from zero, and the record of errors can be discarded. So it also limits how
-/// long an outage waits for the next rare call.
+/// The longest pause between two failed calls that still count as failing in a row. After a longer
+/// pause, the count starts again from zero. This also limits how long the calls between two
+/// services count as failing after their last error.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest errors in the calls from one service to another.
@@ -87,9 +87,10 @@ impl Failures {
         }
 
         let mut until = at.now + self.time_to_next_error(observation, since_last_error);
-        // The proxies of both services may report the same failed call, which the streak counts
-        // only once. The second report makes `since_last_error` tiny, so it must not bring the end
-        // of the outage forward.
+        // The proxies of both services may report the same failed call. The second report leaves
+        // the count of consecutive errors (`streak`) unchanged, but makes `since_last_error` tiny.
+        // `until` is computed from that time, so keep the later end, or the outage could end too
+        // early.
         let is_repeated_report = self.streak.errors() == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
@@ -116,9 +117,10 @@ impl Failures {
         }
     }
 
-    /// Returns how long an outage stays open for a further error. Normally that is until the
-    /// proxy's next report is due. If calls are rare, the called service would seem to recover
-    /// between two failed calls, so the outage waits for twice the time between the last two.
+    /// Returns how long the calls between two services keep counting as failing if no further error
+    /// is reported. Normally that is until the proxy's next report is due. If calls are rare, the
+    /// called service would then seem to recover between two failed calls. So in that case, allow
+    /// twice the time between the last two errors.
     fn time_to_next_error(
         &self,
         observation: &Observation,

@@ -183,8 +183,8 @@ impl Counts {
     /// destination. The source's count is used if the destination does not report, for example
     /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
-        // The destination's report of `received` may be late. At least the calls that the source
-        // saw arrive and then fail must have reached it.
+        // The destination may be late in reporting `received`. But a call that the source counts as
+        // unanswered, or as answered with an error, must have reached the destination.
         let arrived = self.received.max(self.failed_at_source());
         let requests = arrived.saturating_add(self.unreached);
         // A destination that has reported neither allowed nor denied calls is assumed not to report
@@ -203,8 +203,9 @@ impl Counts {
     /// saw it fail. But proxies of older Tribune versions do not say which failures both sides saw,
     /// so some of their failures may count twice.
     pub fn errors(self) -> u64 {
-        // The combined count is too low if the destination has not reported its errors, so use the
-        // source's count if that is higher.
+        // `failed_after_arrival` relies on the error count of the destination's proxy, and is too
+        // low if that proxy has not reported yet. So use the source proxy's count if that is
+        // higher.
         self.failed_after_arrival()
             .max(self.failed_at_source())
             .saturating_add(self.unreached)
@@ -216,8 +217,9 @@ impl Counts {
     /// Subtracting `late_errors` removes the failures that both proxies have counted. Older proxies
     /// do not report `late_errors`, so the sum is also capped at the calls that arrived.
     fn failed_after_arrival(self) -> u64 {
-        // The destination's report of `received` may be late. The other two counters are lower
-        // bounds for the number of calls that arrived.
+        // No more calls can fail after arriving than have arrived. `received` counts the arrivals,
+        // but may be reported late. Each call in `unanswered` or `error_responses` has arrived too,
+        // so take the highest of these three counts as the cap.
         let errors_cap = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         self.error_responses

@@ -330,8 +330,8 @@ pub(crate) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     Ok(())
 }
 
-/// Brings this server's `Hello` up to date, and emits `Effect::Introduce` if an announcement is
-/// due.
+/// Updates the `Hello` message in which this server describes itself to other servers. If the
+/// message is new or has changed, asks the network layer to send it (`Effect::Introduce`).
 fn announce_hello(
     replica: &mut ReplicaState,
     view: &View,

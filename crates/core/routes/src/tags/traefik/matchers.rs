@@ -33,8 +33,9 @@ enum PathExtent {
 const NEVER: Condition = Condition::Any(Vec::new());
 
 /// Returns the stand-in for a matcher that Tribune cannot evaluate. It is the result that lets the
-/// rule match: true, or false inside a `!`. The route's 503 then covers every request that the rule
-/// may be meant for.
+/// rule match: true, or false inside a `!`. A route with such a matcher answers 503 instead of
+/// forwarding. It must catch every request that the rule may be meant for, or those requests could
+/// reach a less protected route.
 fn assume_rule_matches(is_negated: bool) -> Condition {
     if is_negated { NEVER } else { Condition::ALWAYS }
 }

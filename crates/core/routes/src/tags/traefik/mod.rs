@@ -83,7 +83,8 @@ fn read_enabled(
     let udp = options.take_below("udp");
     warn_if_udp(reader, &udp);
 
-    // Decide this now, because `handle_unknown_tags` may add strays to an empty `http`.
+    // Decide now whether the instance serves HTTP. `handle_unknown_tags` below may record unknown
+    // tags in `http`, which would then look as if the instance had HTTP tags.
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let serves_http = !http.is_empty() || !has_tcp_or_udp;
 

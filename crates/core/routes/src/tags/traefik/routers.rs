@@ -98,9 +98,10 @@ fn guard_routes(
             continue;
         }
 
-        // `guards` keeps one route per transport, which answers 503 to requests that may need
-        // protection. `route` is dropped, so the kept route must also block such requests on the
-        // listeners of `route`.
+        // `route` is dropped, because `guards` holds at most one route per transport. The route in
+        // `guards` answers 503, so that requests cannot bypass middlewares that may restrict
+        // access. It must do that job for `route` too, so extend it to all listeners if their
+        // listeners differ.
         if let Some(guard) = guards.get_mut(&route.transport)
             && guard.listeners != route.listeners
         {
@@ -214,10 +215,12 @@ fn read_matching(
     })
 }
 
-/// Closes a route whose rule has a matcher that Tribune cannot evaluate. Such a matcher is assumed
-/// to match, so `condition` may match too many requests, and the route must not forward any.
+/// Makes a route answer 503 because its rule has a matcher that Tribune cannot evaluate. Such a
+/// matcher is assumed to match, so `condition` may match too many requests, and the route must not
+/// forward any.
 ///
-/// Returns the value for `Router::unbounded_rule`. Fails if the router must be dropped.
+/// Returns `None` unless `condition` matches every request. In that case, returns `Some(problem)`
+/// if the router has middlewares, and otherwise an error, which drops the router.
 fn close_for_unknown_matcher(
     problem: Problem,
     condition: &Condition,
@@ -225,8 +228,9 @@ fn close_for_unknown_matcher(
     parts: &mut Vec<Part>,
 ) -> Result<Option<Problem>, Problem> {
     let matches_everything = *condition == Condition::ALWAYS;
-    // A closed route that matches everything would block the requests of every service, so drop
-    // the router, unless it has middlewares that may restrict access.
+    // A route that answers 503 to every request would block all services, so drop the router. But
+    // keep a router with middlewares, because they may restrict access. `guard_routes` later
+    // narrows it to the requests of this instance's other routes.
     if matches_everything && !options.has("middlewares") {
         return Err(problem);
     }
