@@ -157,9 +157,10 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // If a write is blocked, the response is ready and the client is just reading it slowly, so
-        // keep the half-closed connection open. The write side takes over: progress discards the
-        // expired timer and wakes the task, and `poll_overdue` limits how long a write may block.
+        // The half-close timer has expired. But if a write is blocked, the response is ready and
+        // the client is just reading it slowly, so keep the connection open. The next successful
+        // write resets the timer and wakes this task, and `poll_overdue` limits how long a write
+        // may block.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -316,8 +317,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         }
         if self.stall.is_some() {
             self.stall = None;
-            // The timer of a half-closed connection may have expired while the write was blocked.
-            // Discard it, so that the server has time to send the next part of the response.
+            // If the client has closed its sending side, a timer limits how long the connection
+            // waits for more of the response. That timer may have expired while the write was
+            // blocked. Discard it, so that the handler has time to produce the next part.
             self.discard_half_close_timer(context);
         }
         polled

@@ -57,7 +57,8 @@ impl Authenticator {
                 identity_pem: identity_pem?,
             });
         };
-        // With a plugin to fall back on, an unreadable file causes only a warning.
+        // The kubeconfig names a plugin, a program that can supply credentials. So an unreadable
+        // token file or client certificate causes a warning here, rather than an error.
         let login = Login {
             authorization: self.skip_if_unreadable("tokenFile", authorization),
             identity_pem: self.skip_if_unreadable("client-certificate", identity_pem),

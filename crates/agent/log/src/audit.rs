@@ -33,8 +33,9 @@ const RESERVED_BYTES: u64 = 1 << 20;
 /// How often a failed write to an audit log file is retried. While there is nothing to write, the
 /// writer checks equally often that the file still exists and has disk space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest wait for lines to be written to an audit log file. It applies at shutdown, and to a
-/// response that an enforced file holds back until its request is recorded.
+/// The longest wait for lines to be written to an audit log file. It applies at shutdown. It also
+/// applies with `delivery_guarantee = "enforced"`, where an HTTP response waits until its request
+/// is recorded in the file.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The audit log, which writes each line to all of its sinks. It is disabled if it has no sinks.
@@ -300,8 +301,9 @@ impl Sink {
         );
     }
 
-    /// Clears the audit log file's fault, and logs the recovery. A queue that has overflowed counts
-    /// as a recovery too, so that the operator learns how many lines were lost.
+    /// Clears the audit log file's fault, and logs that the file is writable again. The message is
+    /// also logged if there was no fault but lines were dropped from a full write queue, so that
+    /// the operator learns how many were lost.
     fn report_success(&self) {
         let mut queue = self.queue();
         let had_fault = queue.fault.take().is_some();

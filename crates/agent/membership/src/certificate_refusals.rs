@@ -152,9 +152,9 @@ impl CertificateRefusals {
                 .proofs
                 .get(&address)
                 .is_some_and(|stored| stored.proof >= refusal.needs);
-            // Another server may have announced by gossip that the agent's certificate works.
-            // Accept the proof that the refusal needs, or the strongest proof, a newly signed
-            // certificate.
+            // Another server may have announced by gossip that the agent's certificate works again.
+            // `refusal.needs` says what evidence we require: a successful connection, or a newly
+            // signed certificate. A newly signed certificate is enough in either case.
             let is_announced =
                 |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
             let is_repaired =

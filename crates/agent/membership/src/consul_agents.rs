@@ -214,8 +214,9 @@ impl Situation {
     /// Whether this server should invite Consul's agents with the tag `role=consul`. Only one
     /// Tribune cluster in a gossip pool may do so. `is_offered` says whether the tag is set now.
     fn should_offer(&self, pool: &LanPool, is_offered: bool) -> bool {
-        // This server's gossip tags must contain its cluster id before it offers itself. Otherwise
-        // `OtherServers::of` could overlook another cluster that already serves Consul's agents.
+        // Do not set `role=consul` until this server's gossip tags contain its cluster id.
+        // `OtherServers::of` needs that id to compare our cluster with others in the pool. Without
+        // the id, we could invite Consul's agents while another cluster already serves them.
         let awaits_cluster_id = self.candidate.is_current && !is_offered && !has_cluster_tag(pool);
         if awaits_cluster_id || yields_to_other_cluster(&self.other_servers) || self.is_undecided()
         {
@@ -270,8 +271,9 @@ async fn follow_pool(
     let mut has_fresh_list = false;
     let mut exchange_attempts = 0;
     let mut logged_policy = ServingPolicy::default();
-    // If several Tribune clusters share the gossip pool, only the one with the strongest claim may
-    // serve Consul's agents. `claim_tracker` keeps this cluster's claim up to date in the tags.
+    // If several Tribune clusters share the gossip pool, only one may serve Consul's agents,
+    // normally the one that began first. So each cluster announces in a gossip tag whether and
+    // since when it serves them. `claim_tracker` keeps that tag up to date.
     let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
@@ -364,8 +366,9 @@ async fn note_other_servers(
     // `preferred` names the servers of a Tribune cluster to which this one yields.
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let needs_tag = match mode {
-        // The gossip tag `MET_SERVERS` asks the leader to make a new cluster reject writes. The
-        // leader has stored its decision in `mode`, so the tag can be removed.
+        // The gossip tag `MET_SERVERS` tells the leader of a new cluster that another cluster is in
+        // the pool. The leader then decides whether to reject writes, and stores the result as the
+        // mode. Once there is a mode, the tag can be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),
@@ -373,9 +376,12 @@ async fn note_other_servers(
     if has_own_tag(pool, MET_SERVERS) == needs_tag {
         return Ok(());
     }
-    // The file `MET_CONSUL` makes this server set the gossip tag `MET_SERVERS` again after a
-    // restart. Do not create the file if the other servers are all Tribune's. An operator may
-    // restart this server to add it to their cluster, and the tag would then wrongly tell that
+    // The gossip tag `MET_SERVERS` says that this server has seen another cluster, which may hold
+    // the real data. It asks our own new cluster to reject writes. The file `MET_CONSUL` brings the
+    // tag back after a restart.
+    //
+    // Create the file only if the other cluster runs Consul. If it runs Tribune, an operator may
+    // restart this server as a member of that cluster, and the tag would then wrongly ask that
     // cluster to reject writes.
     let has_met_consul = needs_tag && others.lists_consul_server;
     pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
@@ -457,9 +463,9 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
     }
 }
 
-/// Chooses the gossip member from which to fetch a fresh member list. Each attempt picks the next
-/// of the agents that the tag `role=consul` is meant for: Consul's client agents, and agents that
-/// run older versions of Tribune.
+/// Chooses the gossip member from which to fetch a fresh member list, before this server announces
+/// itself with the tag `role=consul`. Successive attempts cycle through the agents that find their
+/// servers by that tag: Consul's client agents, and agents that run older versions of Tribune.
 fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
     let addresses = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     let position = attempt.checked_rem(addresses.len())?;

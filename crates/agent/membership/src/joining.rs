@@ -191,8 +191,9 @@ async fn join_through_cloud(
                     return Ok(joined.reached);
                 }
                 let Some((agent, reason)) = joined.failures.iter().min() else {
-                    // Without a success or a failure, the provider has returned no address but this
-                    // agent's own, which `join` skips. There is nobody to join, so do not retry.
+                    // `join` reports neither a reached nor a failed address. So the cloud provider
+                    // has listed only this agent's own address, which `join` skips. There is nobody
+                    // to join, so do not retry.
                     return Ok(joined.reached);
                 };
                 let error = format!("none of the addresses answers, such as {agent}: {reason}");

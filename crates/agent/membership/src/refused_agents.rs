@@ -72,8 +72,9 @@ impl RefusedAgents {
         self.refuse(address, needed_proof);
     }
 
-    /// Records that this server accepted an agent's RPC connection. This supplies the proof that a
-    /// refusal from `note_uncertified` needs.
+    /// Records that this server accepted an RPC connection from the Consul agent at `address`. This
+    /// shows that the agent has a valid certificate, so it takes the agent off the list of agents
+    /// with certificate problems if `note_uncertified` put it there.
     pub fn note_connected(&self, address: IpAddr) {
         self.uncertified
             .send_modify(|agents| agents.prove(address, Proof::Connected, Instant::now()));

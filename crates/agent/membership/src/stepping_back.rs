@@ -22,8 +22,9 @@ use crate::remembered_agents::use_disk;
 
 const FILE: &str = "claim-to-consul-agents.json";
 
-/// Reads the cluster's claim to serve Consul's agents that this server saved before its restart.
-/// The server announces the result in its initial gossip tags.
+/// Reads what this server saved before its restart: whether its cluster serves Consul's agents, and
+/// which other cluster in the gossip pool serves them instead, if any. The server announces the
+/// result in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
     // The file holds a JSON list with a single string. It is a list only so that we can reuse the
@@ -31,12 +32,12 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
-/// Tracks the claim of this server's cluster to serve Consul's agents, and whether the cluster has
-/// yielded to another one.
+/// Tracks whether this server's cluster serves Consul's agents, or leaves them to another Tribune
+/// cluster in the same gossip pool.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
-    /// What this server last saved on disk: its cluster's claim to serve Consul's agents, and the
-    /// id of the cluster that it has yielded to, if there is one.
+    /// What this server last saved on disk: whether and since when its cluster serves Consul's
+    /// agents, and the id of the other cluster that serves them instead, if there is one.
     stored: ClaimTag,
     /// The `serving` argument of the previous call to `update`, or `None` until the server has
     /// caught up with the Raft log. `update` compares it with the new argument, to detect that an
@@ -46,8 +47,9 @@ pub(crate) struct ClaimTracker<'a> {
 
 impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
-        // The claim on disk was already copied into this server's gossip tag `SERVES_CONSUL` at
-        // startup, so read the tag instead of the file.
+        // A file records which cluster served Consul's agents before the restart. Its content was
+        // copied into this server's gossip tag `SERVES_CONSUL` at startup, so read the tag instead
+        // of the file.
         let stored = pool
             .members
             .borrow()
@@ -79,15 +81,17 @@ impl<'a> ClaimTracker<'a> {
         pool_view: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
-        // Start from the strongest claim that a server of our cluster announces. A server that has
-        // just joined would not find its cluster's claim on its own disk.
+        // The claim says whether and since when our cluster serves Consul's agents. Compute it from
+        // what all of the cluster's servers announce by gossip, because a server that has just
+        // joined would not find that information on its own disk.
         let claim = match serving {
             Some(serving) => pool_view.own_claim.next(serving, wall_ms()),
             None => self.stored.claim,
         };
-        // An operator's order to serve ends the wait for a cluster that is missing from the pool.
-        // The id on disk is cleared by a later call, once the new tag has been read back and the
-        // missing cluster no longer counts as the winner.
+        // After a restart, this server leaves Consul's agents to the cluster that served them
+        // before (`awaited`), even while that cluster is missing from the gossip pool. An operator
+        // ends this wait by setting our cluster's mode to `serving`. This call then removes the
+        // awaited cluster from our gossip tag, and a later call removes it from the disk.
         let awaited = if self.is_ordered_to_serve(serving) {
             None
         } else {
@@ -99,9 +103,9 @@ impl<'a> ClaimTracker<'a> {
             .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        // The current winner is the cluster to await after a restart. Without its id, this server
-        // would begin to serve Consul's agents too, if it did not see the winner in the pool at
-        // first.
+        // If another cluster serves Consul's agents instead of ours, save its id (`winner`). After
+        // a restart, this server may not see that cluster in the gossip pool at first. Without the
+        // saved id, it would then begin to serve the same agents too.
         let for_restart = ClaimTag {
             claim,
             awaited: pool_view.winner,
@@ -110,8 +114,9 @@ impl<'a> ClaimTracker<'a> {
         Ok(())
     }
 
-    /// True if the mode has changed to `Serving` since the last `update`. An operator does that
-    /// with `tribune operator mode -set=serving`, to take over from a cluster that is gone.
+    /// True if this cluster's mode has changed to `Serving` since the last `update`. An operator
+    /// does that with `tribune operator mode -set=serving`, so that this cluster takes over
+    /// Consul's agents from another cluster that is gone.
     fn is_ordered_to_serve(&self, serving: Option<ServingState>) -> bool {
         let (Some(before), Some(now)) = (self.last_serving, serving) else {
             return false;
@@ -119,7 +124,8 @@ impl<'a> ClaimTracker<'a> {
         before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
     }
 
-    /// Saves the claim on disk if it has changed, and warns if this server has just yielded.
+    /// Saves `to_store` on disk if it has changed. Logs a warning if this server has just begun to
+    /// leave Consul's agents to another Tribune cluster.
     async fn store(&mut self, to_store: ClaimTag) {
         let has_just_yielded = to_store.awaited.is_some() && self.stored.awaited.is_none();
         if has_just_yielded {

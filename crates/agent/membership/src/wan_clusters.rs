@@ -154,8 +154,9 @@ async fn warn_of_conflicts(gossip: &Gossip) {
     }
 }
 
-/// Removes from `logged` the conflicts that are not in `current`, and logs each datacenter name
-/// that is unique again.
+/// Removes from `logged` the conflicts that are not in `current`. A conflict means that several
+/// clusters use the same datacenter name. If only one cluster still uses that name, this logs a
+/// message.
 fn forget_ended_conflicts(logged: &mut Vec<NameConflict>, current: &[NameConflict]) {
     for ended in logged.extract_if(.., |conflict| !current.contains(conflict)) {
         let is_still_shared = current

@@ -104,7 +104,9 @@ pub(crate) async fn read(
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows_json = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-    // Only the nodes of this read are remembered, so a departed node is reported just once.
+    // Remember which nodes run the instances, so that the next call can tell the proxy which of
+    // them have left the catalog. The old list is replaced, so each departure is reported only
+    // once.
     *earlier_nodes = endpoints
         .iter()
         .take(LOOKUPS_MAX)

@@ -33,7 +33,7 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of leaf certificates in the cache. When the cache is full, it evicts up to
 /// half of them at once. The remaining half is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
-/// The spread for a certificate renewal that gets no random delay.
+/// The maximum random delay before a certificate renewal that must happen at once.
 const RENEW_AT_ONCE_MS: u64 = 0;
 
 /// The certificate that a service should use now, and the CA roots that it should trust.
@@ -80,8 +80,9 @@ struct Slot {
     leaf: watch::Sender<Option<Arc<Leaf>>>,
     /// The renewal schedule. Only the holder of this lock may renew the certificate.
     renewal: tokio::sync::Mutex<Renewal>,
-    /// Holds back a newly signed certificate that is not valid yet by this machine's clock. It is
-    /// looked at again only after the next signing, and is used then if it has become valid.
+    /// Stores a newly signed certificate that is not valid yet by this machine's clock. If the
+    /// clock is behind, each fresh certificate seems to start in the future. A later renewal can
+    /// then use the stored one, which has become valid in the meantime.
     early: Mutex<EarlyCertificate<Arc<Leaf>>>,
 }
 
@@ -220,11 +221,12 @@ fn keep_old_leaf(
     Ok(old)
 }
 
-/// Creates a private key, has a server sign a certificate for it, and offers that to `Slot::adopt`.
-/// Returns the certificate that the service should use from now on.
+/// Creates a private key, has a server sign a certificate for it, and updates `slot`, the cache
+/// entry for the service's certificate. Returns the certificate that the service should use from
+/// now on.
 ///
-/// An error leaves the slot's current certificate in place. That includes the case that the new one
-/// is held back, because it is not valid yet.
+/// On an error, `slot` keeps its current certificate. Besides a failed signing, the cause may be
+/// that the new certificate is not valid by this machine's clock.
 async fn sign_and_adopt(
     control: &MeshControl,
     caller: &Caller,
@@ -239,7 +241,8 @@ async fn sign_and_adopt(
     };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
-    // An unreadable certificate is reported like an answer from a server of another version.
+    // If the server's certificate cannot be parsed, return `UnknownRequest`. Its message advises
+    // the operator to run the same version on servers and agents.
     let info = info.ok_or(ClusterError::UnknownRequest)?;
     // Give the new certificate a higher index than the old one, so that blocking queries for it
     // return. The Raft index alone may not have changed, because signing is not a write.

@@ -51,9 +51,9 @@ pub struct SharedRoster {
     roster: Mutex<Roster>,
     /// Makes the background task start a round, in which it publishes and saves the proxies' state.
     changed: Notify,
-    /// Makes the sleeping background task look up the next deadline by which a proxy must
-    /// acknowledge a configuration, without starting a round. Notified when a proxy is sent a
-    /// configuration or acknowledges one.
+    /// Notified when a proxy is sent a configuration or acknowledges one. This wakes `run_rounds`,
+    /// the task that publishes and saves the proxies' state, but only to look up the next deadline
+    /// for an acknowledgment.
     ack_deadline_moved: Notify,
     /// The proxies' ports and faults, as last sent to the task that manages this agent's services
     /// and checks. The lock is held while sending, which keeps the updates in order.
@@ -91,8 +91,9 @@ impl SharedRoster {
         }
     }
 
-    /// Records a heartbeat from the proxy that runs the configuration with this version. As in
-    /// `confirm`, the version identifies the proxy.
+    /// Records a heartbeat from the proxy that runs the configuration with this version. The
+    /// version identifies the proxy, because each connection counts its versions up from a random
+    /// 63-bit number.
     pub fn note_alive(&self, version: u64) {
         let has_changed = self.lock().note_alive(version, now_s());
         if has_changed {
@@ -152,10 +153,10 @@ impl SharedRoster {
         }
     }
 
-    /// Returns the longest time that the background task may sleep after its round at
-    /// `last_round_s`. This covers the deadlines that are known at that round. Those for
-    /// acknowledging a configuration can appear during the sleep, so `await_next_round` watches
-    /// them.
+    /// Returns how long `run_rounds`, the task that publishes the proxies' state, may sleep after
+    /// doing so at `last_round_s`. The result ignores the deadlines by which proxies must
+    /// acknowledge a configuration. Those can appear during the sleep, so `await_next_round`
+    /// watches them.
     fn longest_pause_after(&self, last_round_s: u64) -> Duration {
         // Two things expire soon: the port reservation of a disconnected proxy, and the error that
         // is shown for a proxy whose token was refused. Only `run_rounds` clears them, so it must
@@ -191,7 +192,8 @@ impl SharedRoster {
             } else {
                 end
             };
-            // Only `changed` starts a round at once. The other two wake-ups repeat the tests above.
+            // Return at once if the list of proxies has changed. After the other two wake-ups, loop
+            // to check the deadlines again.
             tokio::select! {
                 () = self.changed.notified() => return,
                 () = self.ack_deadline_moved.notified() => {}
@@ -215,8 +217,9 @@ pub async fn restore(
     run_rounds(memory, local, path, saved)
 }
 
-/// The roster's background task, which publishes the proxies' ports and faults to `local`, and
-/// keeps the file at `path` up to date. `saved` is what that file currently holds.
+/// The background task for the agent's list of mesh proxies. It sends the proxies' ports and
+/// configuration errors to `local`, which manages the agent's services and checks. It also saves
+/// the list in the file at `path`. `saved` is what that file currently holds.
 async fn run_rounds(
     memory: Arc<MeshMemory>,
     local: Local,

@@ -181,10 +181,11 @@ async fn entries(
     Ok(Watched { reading, change })
 }
 
-/// Reads the services that the wildcard `*` in a gateway's configuration stands for.
+/// Reads the services that the wildcard `*` in a gateway's configuration stands for. Also returns a
+/// task that completes when the catalog's list of service names may have changed.
 ///
-/// They are computed from all instances, but the wait is only for a change of the service names.
-/// The names are read first, so that a change between the two reads still ends the wait.
+/// That list is read before the instances from which the result is computed. In the opposite order,
+/// the task would miss a service that was registered between the two reads.
 async fn wildcard(
     control: &MeshControl,
     caller: &Caller,

@@ -96,12 +96,13 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// Returns the proxy's assigned token, which it would use if it reconnected now: the agent's
-    /// default ACL token, or for a sidecar inside the agent, the token of its registration. `None`
-    /// if the proxy has sent a token of its own.
+    /// Returns the ACL token that the proxy would use if it reconnected now: the agent's default
+    /// token, or for a sidecar inside the agent, the token of its registration. `None` if the proxy
+    /// has sent a token of its own.
     ///
-    /// When that token is replaced, the agent closes the stream so that the proxy reconnects. If
-    /// the new token lacks `service:write`, it treats the proxy's token as revoked instead.
+    /// When the returned token changes, the agent closes the stream so that the proxy reconnects.
+    /// If the new token lacks `service:write`, reconnecting would fail, so the agent keeps the
+    /// stream open and treats the old token as revoked.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is already running with a configuration from an earlier connection to the
     /// agent. Such a proxy may be handling traffic, so the agent tries to keep its intentions up to
@@ -171,8 +172,8 @@ pub async fn of_described(
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
     // The agent's list of proxies gets only a short summary of the settings that the proxy has
-    // sent, with port 0 so that no port is reserved. Otherwise a malicious proxy could use up the
-    // agent's memory or ports.
+    // sent. The summary has port 0, because the agent reserves the port of each listed proxy.
+    // Otherwise a malicious proxy could use up the agent's memory or ports.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -286,9 +287,9 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let current = read_registration(&local, &id).await.ok().flatten();
-        // A closed channel means that the agent is stopping. Do not send the registration then: a
-        // stopping agent does not answer queries for exposed checks, so they may be missing from
-        // it.
+        // A closed channel means that the agent is stopping. `read_registration` may then have
+        // failed to look up the health checks that the proxy exposes. Return, so that the proxy's
+        // configuration is not recomputed from an incomplete registration.
         if changes.has_changed().is_err() {
             return;
         }
@@ -316,16 +317,18 @@ async fn follow_registration(
 
 /// The outcome of the periodic check of a proxy that has sent no ACL token of its own.
 enum TokenCheck {
-    /// The assigned ACL token and the proxy's service are those with which the proxy connected. If
-    /// an earlier check has found another token and withdrawn this one, it is valid again.
+    /// The ACL token that the agent uses for the proxy is the same as when the proxy connected, and
+    /// so is the proxy's service. If the token was replaced and has since been changed back, the
+    /// agent stops treating it as revoked.
     Unchanged,
     /// The ACL token or the proxy's service has changed, and the token has `service:write` for the
     /// service. The agent closes the connection, so that the proxy is authorized afresh.
     Reconnect,
-    /// The ACL token or the proxy's service has changed, and the token lacks `service:write` or
-    /// cannot be checked. The agent does not close the connection, because the proxy could not
-    /// reconnect and would miss changes of intentions. Instead, it treats the old token as revoked,
-    /// and sends only the intentions that the proxy needs for its current traffic.
+    /// The ACL token or the proxy's service has changed, and the current token lacks
+    /// `service:write` or cannot be checked. The agent keeps the connection open, because it would
+    /// refuse a new one, and the proxy would miss changes of intentions. It treats the token of
+    /// this connection as revoked, and sends only the intentions that the proxy needs for its
+    /// current traffic.
     Withdraw,
 }
 
@@ -344,9 +347,10 @@ struct Driver {
     /// True once the proxy or xDS client has received a configuration, on this connection or an
     /// earlier one.
     is_running: bool,
-    /// True if the proxy uses an assigned ACL token and was re-registered for a different service,
-    /// for which that token may lack `service:write`. The flag is not reset: if the token has the
-    /// permission, the proxy reconnects and gets a new `Driver`.
+    /// True if the proxy has sent no ACL token of its own, and was re-registered for a different
+    /// service. `check_token` then tests whether the token that the agent uses for the proxy has
+    /// `service:write` for the new service. If so, the agent closes the connection and drops this
+    /// `Driver`, so the flag never needs a reset.
     has_changed_service: bool,
     /// The minimal registration that stands for the proxy in the agent's list of proxies. It is set
     /// only for a proxy that is configured by its command line.
@@ -395,8 +399,9 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// Gives the updater all settings of a proxy that is configured by its command line. Such a
-    /// proxy was admitted with only a `summary`, which is not enough to compute its configuration.
+    /// Gives the updater all settings of a proxy that is configured by its command line. `admit`
+    /// built this driver from `summary`, the proxy's short entry in the agent's list of proxies,
+    /// which is not enough to compute a configuration.
     fn describe(&mut self, proxy: Registration, summary: Registration) {
         let status = self.updater.status().clone();
         self.updater = ProxyUpdater::new(
@@ -441,9 +446,10 @@ impl Driver {
         self.updater.step(Input::TokenWithdrawn(true), now_s())
     }
 
-    /// Decides whether a proxy that uses an assigned ACL token must be authorized afresh, and
-    /// whether that would succeed. A deregistered proxy is checked too, because its updater keeps
-    /// the last registration.
+    /// Checks a proxy that has sent no ACL token of its own, and so uses one that the agent
+    /// supplies. If that token or the proxy's service has changed, the proxy must be authorized
+    /// again, and the result says whether that would succeed. A deregistered proxy is checked
+    /// against its last registration.
     async fn check_token(&self) -> TokenCheck {
         let (Some(new_token), Some(proxy)) = (self.token_to_recheck(), self.updater.registration())
         else {
@@ -552,8 +558,9 @@ impl Driver {
         let _ = self.updates.try_send(problem.into());
     }
 
-    /// Passes one input to the updater, and returns its effects. Also resizes the updater's memory
-    /// reservation, and updates the proxy's entry in the agent's list of proxies.
+    /// Passes one input to the updater, which computes the proxy's configuration, and returns its
+    /// effects. Also resizes the updater's memory reservation, and updates the proxy's entry in the
+    /// agent's list of proxies.
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = self.withdraw_token_if_service_changes(&input);

@@ -118,8 +118,8 @@ fn convert_registration(
     if let Some(complaint) = definition_complaint(tags, checks.len()) {
         return Err(HttpError::bad(complaint));
     }
-    // `check_tenancy` takes the partition together with a peer name, so it sees the same partition
-    // each time.
+    // Reject a registration that names a peer or a non-default partition, since Tribune has
+    // neither.
     for peer_name in peer_names {
         validation::check_tenancy(NO_NAMESPACE, &body.partition, peer_name)
             .map_err(|error| HttpError::bad(error.to_string()))?;

@@ -81,7 +81,9 @@ impl ConsulFiles {
         };
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
-        // This turns all faults so far into warnings, so it comes before the essential files.
+        // Read the TTL reports first. A damaged report is harmless, so `ttl_reports` turns every
+        // error collected so far into a warning. That must not happen to errors in the files below,
+        // such as the keyring.
         let reports = reader.ttl_reports()?;
 
         let node_id = if config.node.id.is_empty() {

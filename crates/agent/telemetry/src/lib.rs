@@ -180,9 +180,9 @@ impl Telemetry {
 /// Returns the time since the current interval began. Metrics are aggregated over intervals of the
 /// length `INTERVAL`, which are aligned with the wall clock.
 ///
-/// The result is capped so that the caller, which sleeps for the rest of the interval, sleeps at
-/// least 100 ms. If its timer fires slightly early, it still ends one extra, short interval, but
-/// that sleep carries it past the boundary instead of leaving another tiny remainder.
+/// The caller sleeps for the rest of the interval, and may wake slightly early. The result is
+/// capped so that the following sleep lasts at least 100 ms. The caller then gets past the boundary
+/// with one extra, short interval, instead of several tiny ones.
 fn elapsed_in_interval() -> Duration {
     let elapsed_ns = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
     let elapsed_max = INTERVAL.saturating_sub(Duration::from_millis(100));

@@ -97,8 +97,8 @@ impl Runner {
     /// changed. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
     /// request.
     ///
-    /// The content hash that `next` records for an `agent_service` watch is kept, so a request with
-    /// that hash still waits for a change.
+    /// This resets only the index. An `agent_service` watch that is read with `next` blocks on a
+    /// content hash instead, so it still waits for a change.
     pub fn forget_answer(&mut self) {
         self.index = NO_INDEX;
     }

@@ -117,7 +117,8 @@ fn shown(template: &Value, value: &Value) -> Value {
             map.sort_all_objects();
             map
         }
-        // A missing list stays `null`, because the template's item is not a default.
+        // A missing list stays `null`. A list in `template` only describes the shape of a row, so
+        // it must not be copied as a default value by the next arm.
         (Value::Array(_), Value::Null) => Value::Null,
         (default, Value::Null) => default.clone(),
         (_, other) => other.clone(),

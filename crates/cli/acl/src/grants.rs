@@ -92,7 +92,9 @@ pub(super) fn fill(
             let keeps_existing = match flag_prefix {
                 APPEND_PREFIX => true,
                 REPLACE_PREFIX => false,
-                // Without a prefix, the command's default applies, unless a merge flag is given.
+                // For a flag without `append-` or `replace-`, such as `-policy-name`, the command
+                // decides whether the existing entries stay. The user can also keep them with a
+                // flag such as `-merge-policies`.
                 _ => existing == ExistingGrants::Keep || is_merged(),
             };
             let kept = if keeps_existing {

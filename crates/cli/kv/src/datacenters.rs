@@ -251,8 +251,9 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // A replicated key is still compared if someone has locked only the copy, since its value
-        // may be outdated.
+        // Locks are not replicated, so skip a key that is locked in the source datacenter. A lock
+        // in the replicating datacenter counts only if the source lacks the key. Otherwise the
+        // replicated value may be outdated, and must be compared.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

@@ -112,10 +112,12 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// Has the servers check the undo and list its changes, without writing. This is needed even
-/// without `-dry-run`, because it shows which keys a session has locked.
+/// without `-dry-run`, because it shows which keys a session has locked. Returns `None` if the
+/// servers are too old for a dry run.
 ///
-/// Returns `None` if the servers are too old for that. The check for a rolled-back rollout, which
-/// newer servers make themselves, is then made here.
+/// An undo without `-index` is refused if the last staged rollout of the keys was rolled back,
+/// because it would revert the wrong change. Older servers do not check that, so this function does
+/// it for them.
 fn preview(
     requests: &Requests,
     key: &str,
@@ -207,12 +209,13 @@ fn describe_last_change(
     } else {
         None
     };
-    // The warning about an earlier undo quotes no key, so its line breaks are intended.
+    // `console.line` escapes line breaks, so print this multi-line warning one line at a time.
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
-    // A note about a burst quotes a key, which may contain line breaks. So print each note with a
-    // single call to `console.line`, which escapes them.
+    // These notes warn that the history has dropped some of a key's rapid changes. They quote the
+    // key, which may contain line breaks. So print each note with a single call to `console.line`,
+    // which escapes them.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }
@@ -230,7 +233,8 @@ fn without_history(
     let (pairs, _) = requests.list(prefix)?;
     let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
-    // A key that shows a difference has a history.
+    // `diffs` was computed from the history, so the keys in it have a history and do not belong in
+    // the result.
     for diff in diffs {
         keys.remove(&diff.key);
     }

@@ -205,7 +205,7 @@ fn merged_line(head: &str, data: &str) -> String {
 /// Converts the flags to the description of what to watch.
 fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     let mut parameters = Map::new();
-    // `flags.given` treats a flag with an empty value as absent, whereas `flags.text` returns it.
+    // Use `flags.given` for these flags, so that an empty one such as `-key=` counts as absent.
     for flag in [
         "type", "key", "prefix", "service", "state", "name", "filter",
     ] {

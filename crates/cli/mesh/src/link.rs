@@ -159,8 +159,8 @@ fn ask_agent(console: &mut Console, agent: &Agent, has_grpc_ca: bool) -> Result<
             } else {
                 USUAL_PLAIN_PORT
             };
-            // This address needs no scheme, because without one `parse_address` also chooses TLS by
-            // `has_grpc_ca`.
+            // The address needs no `http://` or `https://`. Without a scheme, `parse_address` turns
+            // TLS on exactly if a CA for gRPC is configured, which matches the port chosen above.
             let address = joined(&host, port);
             console.error(&format!(
                 "The token lacks agent:read, so the gRPC port is assumed to be {address}. If it \

@@ -13,8 +13,9 @@ use tribune_client::{Client, Error};
 
 use crate::consul;
 
-/// The most keyring queries that are sent if gossip is encrypted. One is not enough, because a
-/// packet can get lost, and a member may not have heard of the server yet.
+/// We count the gossip members that can reach a server by having that server ask them all for their
+/// keyrings. This is the maximum number of such queries if gossip is encrypted. One is not enough,
+/// because a packet can get lost, and a member may not have heard of the server yet.
 const ATTEMPTS_MAX: usize = 3;
 /// The most keyring queries that are sent if gossip is not encrypted. Older versions of Tribune
 /// then do not relay the query, so in a small pool each attempt misses a given member about one
@@ -56,7 +57,8 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // Errors usually mean that gossip is not encrypted.
+            // If members answer the keyring query with errors, gossip is usually not encrypted.
+            // Older versions of Tribune then do not relay the query, so more attempts are needed.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }
@@ -93,7 +95,8 @@ impl Tally {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // Keep the variant of the latest attempt, because it determines how many attempts are made.
+        // Keep the variant of the latest keyring query. `Failures` suggests unencrypted gossip, for
+        // which `attempts_max` allows more queries.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

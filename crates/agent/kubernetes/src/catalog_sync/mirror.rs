@@ -160,7 +160,9 @@ impl<'a, T: Object> Mirror<'a, T> {
 #[derive(PartialEq)]
 enum Progress {
     Starting,
-    /// Like `Starting`, but the sync is already running, so a refusal is retried.
+    /// No watch has started yet, and these objects were first needed when the catalog sync was
+    /// already running. If Kubernetes denies access to them, the request is retried, so that a
+    /// missing permission does not stop the sync.
     StartingLate,
     Following,
     /// Holds the message of the error that was last logged.

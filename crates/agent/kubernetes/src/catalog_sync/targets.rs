@@ -92,7 +92,8 @@ impl<'a> TargetSource<'a> {
         if self.service.spec.kind == ServiceType::ExternalName && targets.is_empty() {
             remarks.push(Remark::ExternalName);
         } else if self.addresses == Addresses::Unset && self.differs_from_consul(&targets) {
-            // The user has not chosen which addresses to register, so those of the pods are used.
+            // The user has not chosen which addresses to register, so we register those of the
+            // pods. Warn that Consul's sync tool would register other addresses or ports.
             remarks.push(Remark::DiffersFromConsul);
         }
         targets
@@ -193,7 +194,8 @@ impl<'a> TargetSource<'a> {
             // The annotation `service-port` selects none of the service's ports. A number is then
             // registered unchanged, and a name yields `None`.
             (None, Some(_)) => self.chosen_number(),
-            // Without the annotation any port matches, so this service has no ports at all.
+            // The annotation `service-port` is not set, so the search above would have taken the
+            // first port. It found none, so the service has no ports.
             (None, None) => Some(NO_PORT),
         }
     }
@@ -207,8 +209,9 @@ impl<'a> TargetSource<'a> {
         if chosen == port.name {
             return true;
         }
-        // Consul's sync registers a numeric annotation unchanged, even if it matches a port. To do
-        // the same, a number selects no port in that mode, and `port_to_register` uses it as it is.
+        // `Addresses::Consul` imitates Consul's sync, which registers a number in `service-port`
+        // unchanged, even if it matches one of the service's ports. With that setting, a number
+        // therefore matches no port here, and `port_to_register` falls back to the number itself.
         let translates_numbers = !matches!(self.addresses, Addresses::Consul(_));
         translates_numbers && chosen == port.number.to_string()
     }

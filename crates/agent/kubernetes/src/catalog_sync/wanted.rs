@@ -177,7 +177,7 @@ impl<'a> DesiredCatalog<'a> {
             self.instances.insert(instance.id.clone(), instance);
         }
 
-        // Report why endpoints were only kept instead of registered.
+        // If the loop above could not build an instance for some address, report the reason.
         let error = match template_or_error {
             Err(error) => error,
             Ok(_) if lacks_port => ServiceError::NoSuchPort,

@@ -158,7 +158,8 @@ impl LanPool {
             event_time: AtomicU64::new(EVENT_TIME_FIRST),
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
-            // A server that asks for standby starts out not serving Consul's agents.
+            // A server with the setting `start_in_standby` may still have to receive its data. It
+            // does not answer Consul's agents at first, because they could read an empty catalog.
             answers_consul_agents: watch::Sender::new(!asks_for_standby),
             is_settled: watch::Sender::default(),
         })

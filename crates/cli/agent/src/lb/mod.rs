@@ -85,9 +85,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (log, telemetry) = install_log("info", is_json)?;
     rlimit::raise();
     let client = if settings::has_own_datacenter(flags, &configs) {
-        // `-datacenter` selects only the services to balance, and is in the balancers' settings.
-        // The client stays in the local datacenter, from which a front door's certificates must
-        // come.
+        // Here `-datacenter` selects only the services to balance, and is already in the balancers'
+        // settings. Keep it from the HTTP client, which must fetch the balancers' TLS certificates
+        // from the local datacenter.
         console.client(&flags.without("datacenter"))?
     } else {
         console.client(flags)?

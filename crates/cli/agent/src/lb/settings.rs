@@ -303,8 +303,9 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    // Whether `-datacenter` belongs in the block depends on the kind of balancer. That is known
-    // only after parsing, so the block is parsed a second time.
+    // Copy `-datacenter` into the `load_balancer` block if the block comes from `-config-file`, or
+    // describes a `FrontDoor` (a balancer that routes to many services). The kind of balancer is
+    // known only after parsing, so the block is parsed a second time.
     if let Some(datacenter) = flags.given("datacenter")
         && has_own_datacenter(flags, std::slice::from_ref(&config))
     {

@@ -103,7 +103,8 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
              current. Try again once it has one",
         ));
     }
-    // `report.index` is the index of the last change of mode, so in `Withdrawn` of the withdrawal.
+    // `report.index` is the Raft index of the last change of mode. In the mode `Withdrawn`, that is
+    // when this cluster stopped serving Consul's agents.
     let withdrawal_index = report.index;
     let has_consul_servers = !report.consul_servers.is_empty();
     let reason = match (report.mode, report.restored_backup_index) {
@@ -119,7 +120,8 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
                  writes since this cluster was paused, add -force",
             ));
         }
-        // What remains is `Withdrawn` with a recent backup, and `Standby` without Consul's servers.
+        // The cluster may have restored a recent backup of Consul's data. But if Consul's servers
+        // are still in the gossip pool, they may have accepted writes since that backup.
         _ if has_consul_servers => "Consul's servers in its gossip pool may have newer data",
         _ => return Ok(()),
     };

@@ -147,11 +147,12 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
         .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
 }
 
-/// Returns true if the gossip member cannot register as `node`, because the catalog has a node of
-/// that name with another id. This happens after a machine is reinstalled.
+/// Returns true if the catalog has a node named `node` that has no metadata, and another id than
+/// the gossip member. That entry keeps the member from registering.
 ///
-/// Only a node without metadata counts. An agent writes the metadata when it registers itself, so a
-/// node that has some belongs to an agent that had a valid token.
+/// An earlier run of this command can leave such an entry, because it registers the node without
+/// metadata and deletes the node's ACL token. Detecting the entry lets the command run again,
+/// although it finds no token to delete.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

@@ -114,8 +114,9 @@ fn search_history(
     let oldest_kept = age_max.map(|age| soon.saturating_sub(age));
     let mut changes_by_key = BTreeMap::<String, u64>::new();
     let would_be_deleted = |version: KeyVersion| {
-        // The history limits apply to recorded writes. A version without a timestamp is only the
-        // "before" value in the record of the next write, which is tested separately.
+        // The history limits apply to recorded writes. A version without a timestamp has no record
+        // of its own: it is the "before" value in the record of the next write. So skip it, and
+        // apply the limits only to that write.
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else {
             return false;
         };

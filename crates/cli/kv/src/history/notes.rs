@@ -79,10 +79,10 @@ impl KeyHistory<'_> {
             // `kv undo` always records a reason, so a change without one is not an undo.
             return None;
         } else {
-            // `kv undo -reason` replaces the standard reason, so this may still be an undo. Test
-            // whether a key that the change wrote went back to an earlier value. A deleted key
-            // would not do: every key was absent once, so a deletion would always look like an
-            // undo.
+            // The last change has another reason than the default text of `kv undo`. It may still
+            // be an undo that was run with `-reason`. Test whether a key that the change wrote went
+            // back to an earlier value. A deleted key would not do: every key was absent once, so a
+            // deletion would always look like an undo.
             let written = versions
                 .iter()
                 .take_while(|version| version.index == last.index)
@@ -114,8 +114,9 @@ impl KeyHistory<'_> {
     fn unseen_older_state(&self, restored_state: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // If the diff cannot be read, assume that the keys differ. Otherwise failing requests
-            // would rule out every index, and the user would get no suggestion.
+            // The search below skips an index if the keys had values there that the user has
+            // already seen. If the diff cannot be read, assume that the values differ, so that we
+            // can still suggest an index for `kv undo -index`.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = state_before(undo_index);
@@ -125,8 +126,8 @@ impl KeyHistory<'_> {
             .find(|state| differs(*state, before_undo) && differs(*state, undo_index))
     }
 
-    /// Goes one change back from `state`: finds the newest change that is part of it, and returns
-    /// the state before that change. Returns `None` if the history no longer has the change.
+    /// Finds the newest change to the keys at or before the index `state`, and returns the index
+    /// just before that change. Returns `None` if the history no longer has the change.
     fn previous_state(&self, state: u64) -> Option<u64> {
         // The parameter `before` is exclusive, but a change at `state` itself must be found too.
         let before = state.saturating_add(1).to_string();
@@ -159,8 +160,9 @@ impl KeyHistory<'_> {
                 && old.flags == current.flags
                 && old.value == current.value
         };
-        // `key` had its current value once before, until the next newer version overwrote it. The
-        // last change may have been an undo to the state just before that overwrite.
+        // Find the index to which an undo may have returned. Look for an older version of `key`
+        // with the current value, and take the index just before that version was overwritten. The
+        // diff below then checks that all keys are the same now as at that index.
         let mut newer_and_older = versions.iter().zip(versions.iter().skip(1));
         let (overwrite, _) = newer_and_older.find(|(_, older)| is_same(older))?;
         let state = state_before(overwrite.index);
@@ -185,8 +187,10 @@ fn index_in_undo_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
-/// If `version` is the last change that the history has dropped from a burst of writes to a key,
-/// returns the first change of that burst.
+/// When a key changes many times in quick succession (a burst), the history drops the middle
+/// changes. The last dropped change still appears in `versions`, without a time, as the value that
+/// the next change overwrote. If `version` is such an entry, this returns the first change of its
+/// burst.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
@@ -199,8 +203,10 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns a warning for each gap of dropped writes that affects a diff of keys. `from` is the
-/// index at which the diff starts, or `None` if the diff shows only the newest write.
+/// Returns a warning for each place where a diff of keys covers writes that the history has
+/// dropped. The history drops the middle of a rapid series of writes to one key.
+///
+/// `from` is the index at which the diff starts, or `None` if the diff shows only the newest write.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     // `versions` is sorted newest first. For each key, this collects the indexes of the versions
@@ -222,11 +228,11 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
     notes
 }
 
-/// Returns true if a version of a key could be the gap in a burst of writes that ends with the
-/// newest write. `newer_indexes` lists the key's later versions, newest first.
+/// Returns true if a dropped version of a key could belong to the same rapid series of writes as
+/// the newest write. `newer_indexes` lists the key's later versions, newest first.
 ///
-/// The history keeps `BURST_KEPT` changes after the gap. If the key has more later versions than
-/// that, the newest write came after the burst.
+/// The history drops the middle of such a series, and keeps the last `BURST_KEPT` writes. If the
+/// key has more later versions than that, the newest write came after the series.
 fn is_in_last_burst(newer_indexes: &[u64], newest_index: Option<u64>) -> bool {
     let has_newest_write = newer_indexes.first().copied() == newest_index;
     has_newest_write && newer_indexes.len() <= BURST_KEPT

@@ -154,8 +154,8 @@ pub(super) async fn run(
     let mut reaping = pin!(adoption.reap_orphans(pid));
     let mut lost = pin!(lost);
     let mut is_lost = false;
-    // When to send the next SIGKILL, or `None` until the program has been asked to stop. Repeated
-    // signals do not move this time. The loss of the lock replaces it.
+    // When to send SIGKILL, or `None` until the program has been asked to stop. A repeated SIGINT
+    // or SIGTERM does not move this time, but the loss of the lock sets a new one.
     let mut kill_at = None;
     let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
@@ -174,8 +174,9 @@ pub(super) async fn run(
                 processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // This may be later than a kill time that SIGINT or SIGTERM has set. That is safe,
-                // because the program is still killed by the lock's deadline.
+                // This may postpone a SIGKILL that was scheduled after SIGINT or SIGTERM. That is
+                // safe: the new time is capped at `deadline()`, after which someone else may hold
+                // the lock.
                 kill_at = Some(kill_time_after_loss(deadline()));
             }
             () = sleep_until_or_forever(kill_at) => {
@@ -272,7 +273,8 @@ async fn clean_up_after_hidden_ctrl_c(
     processes: &Processes,
     has_sent_signal: &Cell<bool>,
 ) -> Option<Interrupt> {
-    // Ask this before `Processes::ended`, which takes the terminal back from the program.
+    // Call `interrupt` before `Processes::ended`. It recognizes a Ctrl-C only while the program is
+    // the terminal's foreground job, and `ended` takes the terminal back.
     let certain_interrupt = processes.interrupt(status);
     let is_ctrl_c_likely = processes.was_interrupted(status);
     if is_ctrl_c_likely {

@@ -26,11 +26,11 @@ use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 /// one lock-delay of its last renewal. So this value equals the default lock-delay.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// How often a new holder of the lock checks whether the session of an evicted holder has ended.
+/// How often a new holder of the lock checks whether the previous holder's session has ended. It
+/// waits for that if the lock's key seems to have been deleted while the lock was held.
 ///
-/// A holder also deletes the key after it has released the lock normally. If the contender has
-/// missed that release, it takes the holder to be evicted. The interval is short so that the wait
-/// does not slow down those ordinary handovers.
+/// A normal release, followed by the usual deletion of the key, can look the same to a waiting
+/// process. The interval is short so that those ordinary handovers stay fast.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The index to pass to a blocking query in order to get the current state without waiting.

@@ -213,9 +213,9 @@ fn report_success(
     requests: &Requests,
     rollout: &Rollout,
 ) -> Result<(), Failure> {
-    // Given the number of keys in a write, the servers check whether a later write has changed any
-    // of them. Zero skips that check. It is not needed, because the servers fail a rollout whose
-    // keys are overwritten while it runs.
+    // A nonzero `Written::keys` would make the servers check whether a later write has changed any
+    // of the written keys. Zero skips that check. It is not needed, because the servers fail a
+    // rollout whose keys are overwritten while it runs.
     let skip_overwrite_check = 0;
     let written = Some(Written {
         index: rollout.written,

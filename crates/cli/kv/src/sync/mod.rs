@@ -90,8 +90,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             result = updates => result,
             _ = signals.next() => if is_once { Err(Failure::code(1)) } else { Ok(()) },
         };
-        // After a failure, the agent can keep the status so that the error reaches the leader. That
-        // is not needed here: `result` is an error only with `-once`, which reports no status.
+        // This process tells the agent how up to date its files are. Passing `true` would make the
+        // agent keep that status for a few more seconds, so that an error in it reaches the leader.
+        // That is never needed here: `result` is an error only with `-once`, which sends no status.
         let has_failed = false;
         reporter.end(has_failed).await;
         result

@@ -437,11 +437,12 @@ impl Runner<'_> {
         held.ok()
     }
 
-    /// Records that the child program is running with the latest values of the keys, in the
-    /// statuses that are sent to the agent.
+    /// Records that the child program is running with the values in `inputs`, in the statuses that
+    /// are sent to the agent.
     ///
-    /// `supervise` takes in no changes during a trial, so at its end `inputs` still has the keys
-    /// with which the program was started.
+    /// For a newly started program, this is called only after it has survived one `-interval`.
+    /// `supervise` does not update `inputs` during that time, so they are still the values with
+    /// which the program was started.
     fn record_applied(&mut self) {
         self.is_on_trial = false;
         for status in &mut self.statuses {
@@ -469,8 +470,9 @@ impl Runner<'_> {
         }
     }
 
-    /// Records that the keys could not be read, so that their version is unknown. A refused read is
-    /// reported to the agent as a failure of every version, and a temporary error of none.
+    /// Records in the statuses for the agent that the keys could not be read. If the read was
+    /// refused, the statuses also say that this process cannot apply any version of the keys. After
+    /// a temporary error they do not say so, because a retry may succeed.
     fn record_read_error(&mut self, error: &ReadError) {
         for status in &mut self.statuses {
             status.failed = error.version();

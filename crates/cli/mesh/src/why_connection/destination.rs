@@ -195,8 +195,9 @@ fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, 
     let rank = FailoverRank::of(&proxies, Some(&behind_gateways), only_passing);
     Ok(match rank {
         FailoverRank::Normal => TargetState::Ready(healthy),
-        // `FailoverRank::of` does not return `Unconfirmed`. Servers that do not answer make the
-        // reads above fail, which `target_state` turns into `TargetState::Unconfirmed`.
+        // `Drained` means that the healthy instances were drained or deregistered, so proxies call
+        // them only as a last resort. `Unconfirmed` is listed only to complete the match, since
+        // `FailoverRank::of` never returns it.
         FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::LastResort(healthy),
         // This rank means that a terminating gateway runs, but has no healthy instance behind it.
         FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),

@@ -80,8 +80,10 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         )));
     }
     let wildcard_services = [service.to_owned()];
-    // The answer for this call stands in for the default policy. The two can differ only if an
-    // intention has matched, and that intention is in `entries` too.
+    // Computing the proxies' configuration needs the default intention policy, which we have not
+    // read. Use `allowed`, the agent's verdict on this source and destination, instead. If no
+    // intention matches, that verdict is the default policy. If one matches, it is in `entries`,
+    // and the default policy does not affect this call.
     let inputs = PlanInputs {
         entries: &entries,
         allows_by_default: allowed,

@@ -92,8 +92,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .and_then(|catalog| walk(&catalog, call, &mut report));
     let has_failed_step = !report.broken.is_empty();
     let verdict = match outcome {
-        // The only failed step is the source's missing sidecar, which a load balancer does not
-        // need.
+        // `walk` continues after only one kind of failed check: that the source service has no
+        // sidecar. A load balancer needs no sidecar, so it could still make the call.
         Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }

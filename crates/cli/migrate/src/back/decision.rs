@@ -177,8 +177,9 @@ pub(super) enum Contact {
 /// Whether `migrate back -undo` can hand the datacenter back to Tribune without losing a write that
 /// Consul has accepted.
 pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
-    // If Tribune is serving, it is in charge of the datacenter already, so the undo takes nothing
-    // over from Consul's servers, even if they have joined the pool.
+    // `migrate back -undo` loses Consul's writes when it makes Tribune serve the datacenter in
+    // place of Consul. If Tribune is already serving, there is no such switch, so the undo is
+    // allowed even if Consul's servers have joined the gossip pool.
     let is_serving = mode == Mode::Serving;
     match progress {
         Progress::Prepared | Progress::Pausing => true,

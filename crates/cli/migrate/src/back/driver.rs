@@ -99,8 +99,9 @@ pub(super) async fn run(
     consul: Client,
 ) -> Result<(), Failure> {
     console.line("Checking both clusters");
-    // Consul's servers may have lost their data since an earlier run verified them. The next save
-    // of the journal stores this reset.
+    // An earlier run may have verified that the agents reach Consul's servers, but those servers
+    // may have lost their data since. Reset the flag, which reaches the disk when the progress in
+    // `journal` is next saved.
     journal.is_verified = false;
     let report = super::report(&tribune, journal.progress).await?;
     // Some checks, here and below, decide whether it is safe to pause Tribune. A run that resumes
@@ -115,9 +116,9 @@ pub(super) async fn run(
     let is_manual = false;
     let time_max = crate::timeout(flags, is_manual)?;
     let tribune = tribune.with_retries(time_max);
-    // An `-undo` was interrupted, and the operator now wants to return to Consul after all.
-    // `Undoing` is only entered from `Copied`, so continue from there. If Consul has lost the data
-    // since, `check_consul_servers` fails below.
+    // A `migrate back -undo` was interrupted, and the operator wants to move to Consul after all.
+    // `Undoing` is recorded only if the data had been copied to Consul, so continue from that
+    // stage. If Consul has lost the data since, `check_consul_servers` fails below.
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
@@ -203,7 +204,8 @@ async fn check_consul_servers(
     }
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     fresh::await_ready(consul, directory, journal, time_max).await?;
-    // Look for an early join in Consul's own member list too. Reading that list needs the
+    // Consul's servers must not join the agents' gossip pool before they have the data. The check
+    // above used Tribune's member list, and this one uses Consul's. Reading Consul's list needs the
     // operator's ACL token, which Consul accepts only after `await_ready`.
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
@@ -421,9 +423,10 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Records in the journal that Consul has no marker query. Call this before each restore, which
-    /// deletes that query. Otherwise a restarted command would look for the query in vain, and
-    /// conclude that Consul's servers had been replaced.
+    /// Records in the saved progress that Consul lacks the marker, a prepared query that this
+    /// command creates to recognize the servers that received Tribune's data. Call this before each
+    /// restore, which deletes that query. Otherwise a restarted command would look for the query in
+    /// vain, and conclude that Consul's servers had been replaced.
     fn forget_marker(&mut self) -> Result<(), Failure> {
         if self.journal.is_marked {
             self.journal.is_marked = false;
@@ -489,8 +492,9 @@ impl Driver {
 
     /// Hides Tribune's servers from Consul's agents, by setting `Mode::Withdrawn`.
     ///
-    /// Tribune answers only once all of its servers have changed their gossip tags. The agents have
-    /// no server until the next step, so this returns as soon as the new mode is committed.
+    /// The request that sets the mode completes only once all of Tribune's servers have changed
+    /// their gossip tags. This function returns earlier, as soon as the mode is committed, because
+    /// the agents have no server until the caller joins Consul's servers to the gossip pool.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -526,8 +530,9 @@ impl Driver {
     /// agents can reach Consul's servers, and deletes the journal.
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // `withdraw` did not wait until Tribune's servers were hidden from the agents. If one is
-        // still visible, set the mode again, because the response arrives only once all are hidden.
+        // `withdraw` did not wait until Tribune's servers were hidden from Consul's agents. If one
+        // is still visible, set `Mode::Withdrawn` again, because that request completes only once
+        // all are hidden.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune
                 .set(Mode::Withdrawn, NO_STOPPED_SERVERS)

@@ -75,8 +75,9 @@ pub(super) async fn find(
         .filter(|member| member.is_server() && member.port == new_gossip_port)
         .filter_map(|member| Some((member.name.clone(), member.raft_address()?)))
         .collect_map();
-    // Whatever answers at an old server's address is taken for a Consul server. So skip the
-    // addresses of Tribune's servers, and those that Consul has already listed.
+    // `old_servers` lists the addresses of Consul's servers before the migration to Tribune. The
+    // probe below takes anything that answers there for a Consul server. So do not probe the
+    // addresses that Tribune's servers use, or those that `new_servers` already has.
     let is_unaccounted_for = |address: SocketAddr| {
         !servers::is_tribune(report, address)
             && !new_servers.values().any(|other| *other == address)
@@ -266,8 +267,9 @@ pub(super) async fn adopt(
         let are_right_servers =
             is_known_cluster && can_continue_with(consul, report, journal).await?;
         if !are_right_servers {
-            // If it is unknown whether the servers have joined the gossip pool, assume that they
-            // have. They may have accepted writes then, so the undo normally needs `-force`.
+            // The error advises `migrate back -undo`, and adds `-force` if that could lose writes
+            // that agents have sent to Consul's servers. If it is unknown whether those servers
+            // have joined the agents' gossip pool, assume that they have.
             let is_apart = is_apart(consul, report).await.unwrap_or(false);
             return Err(wrong_servers(report, journal, is_apart));
         }
@@ -370,10 +372,11 @@ async fn can_continue_with(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // A repeated restore deletes the marker query, and the command may be killed before it creates
-    // a new one. The journal then says that the data was copied, but is not marked. The migration
-    // can still continue if the servers have not joined the gossip pool: no agent has used them,
-    // and Tribune's data is restored once more before they join.
+    // This command normally recognizes the servers with Tribune's data by a prepared query that it
+    // creates after each restore (the marker). A second restore deletes the marker, and the command
+    // may be killed before it creates a new one. The migration can still continue if the servers
+    // have not joined the gossip pool: no agent has used them, and the data is restored once more
+    // before they join.
     let was_repeat_interrupted = !journal.is_marked && journal.progress == Progress::Copied;
     if was_repeat_interrupted && is_apart(consul, report).await? {
         return Ok(true);
@@ -408,11 +411,12 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// Returns true if an agent might listen at `entry`, an address from a new server's `retry_join`.
+/// Returns true if `entry`, an address from a new Consul server's `retry_join`, might lead to an
+/// agent and so make the server join the agents' gossip pool too early.
 ///
-/// An address without a port is harmless. Consul adds the server's own gossip port to it (observed
-/// with 1.8.7), and `migrate back` has given the server a port that no agent uses. The new servers'
-/// own hosts are accepted at any port, on the assumption that no other agent runs there.
+/// Returns false for an address without a port. Consul adds the server's own gossip port to it
+/// (observed with 1.8.7), and `migrate back` has given the server a port that no agent uses. Also
+/// returns false for the new servers' own hosts, on the assumption that no other agent runs there.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
@@ -464,8 +468,9 @@ async fn check_empty(consul: &Client, raft: &RaftConfiguration) -> Result<(), Fa
 
 /// Reserves Consul's cluster for the migration `id`, or fails if another migration was first.
 async fn claim(consul: &Client, id: &str) -> Result<(), Failure> {
-    // With `cas=0`, Consul writes the key only if it does not exist yet. So reading the key back
-    // shows which command was first.
+    // Two runs of `migrate back` may try to reserve the same Consul cluster. With `cas=0`, Consul
+    // writes the key only if it does not exist yet, so reading the key back shows which run was
+    // first.
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

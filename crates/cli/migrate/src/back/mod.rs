@@ -121,8 +121,8 @@ struct Journal {
     temporary_key: Option<String>,
     gossip_port: u16,
     /// The wall-clock time at which the agents were told that the original Consul servers had
-    /// stopped. Agents accept a new gossip port for those servers only after a delay, which the
-    /// move counts from this time.
+    /// stopped. `migrate back` has those servers restarted with a different gossip port, which
+    /// agents accept only after a delay. It counts that delay from this time.
     stopped_ms: u64,
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
@@ -173,8 +173,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // Only the cleanup is left. If Consul's servers have lost their data since they were
-            // verified, they have also forgotten the gossip pool, and the next arm applies.
+            // An earlier run has verified that the agents reach Consul's servers, but was stopped
+            // before it deleted its saved progress. Finish that cleanup only if a Consul server is
+            // still alive in the gossip pool. Otherwise the servers may have been wiped since, and
+            // the next arm checks them again.
             Some(journal) if journal.is_verified && has_consul_taken_over => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
@@ -237,10 +239,10 @@ impl WayBackError {
 
 /// Returns the error message for a Tribune cluster that refuses writes.
 ///
-/// The usual cause is an unfinished migration. But the setting `start_in_standby` also makes
-/// servers refuse writes when they start without data, for example after a reinstall. Both causes
-/// can put the cluster into `Mode::Withdrawn`. If it is in that mode and no Consul server is alive,
-/// a migration is unlikely, so the message adds how to recover from a reinstall.
+/// The usual cause is an unfinished migration. But servers with the setting `start_in_standby` also
+/// refuse writes if they start without data, for example after a reinstall. That is the likelier
+/// cause if the cluster is hidden from Consul's agents (`Mode::Withdrawn`) although no Consul
+/// server is alive to serve them. The message then adds how to recover from a reinstall.
 fn not_serving(report: &ModeReport) -> String {
     let halt = Halt::NotServing;
     if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
@@ -267,8 +269,9 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
     }
 }
 
-/// Deletes the journal and the marker query of a `migrate back` that handed the datacenter to
-/// Consul, but was interrupted before its cleanup. A new migration to Tribune makes both obsolete.
+/// Cleans up after a `migrate back` that handed the datacenter to Consul, but was then interrupted.
+/// Deletes its saved progress, and the prepared query with which it marked Consul's servers as
+/// having Tribune's data. A new migration to Tribune makes both obsolete.
 pub(crate) async fn forget_if_joined(
     directory: &Directory,
     consul: &Client,
@@ -509,8 +512,10 @@ fn show_next_steps(
     }
 }
 
-/// Finds out from Tribune's member list whether agents may have used a Consul server. A live Consul
-/// server counts as `Joined`, and so does one of `new_servers` that has failed.
+/// Returns `Contact::Joined` if Tribune's member list shows that agents may have used a Consul
+/// server. That is the case if it lists a live Consul server. It is also the case if it lists one
+/// of `new_servers`, which were started for `migrate back`, as failed: that server may have
+/// accepted writes before it failed.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut servers_in_pool = report.consul_servers.iter();
     if servers_in_pool.any(|server| server.alive || new_servers.contains_key(&server.name)) {
@@ -549,14 +554,15 @@ async fn undo(
     let contact = observe_contact(consul, &report, &journal.servers).await;
     check_undo(flags, report.mode, contact, journal.progress)?;
     // Agents accept a new gossip port for a Consul server only some time after the server has
-    // stopped, so `migrate run` saves when it stopped the servers. If they may have been in the
-    // gossip pool since then, that time is too early. Delete it, so that the next `migrate back`
-    // waits for the full delay.
+    // stopped, so `migrate run` saves when it stopped the servers. If the servers may have rejoined
+    // the gossip pool since, counting from that time would make the wait too short. Delete the
+    // saved time, so that the next `migrate back` waits for the full delay.
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
-    // At the stage `Copied`, an undo may refuse to go on if Consul's servers do not answer.
-    // `Undoing` tells a second run that we have stopped them ourselves.
+    // Once the data has been copied to Consul, `migrate back -undo` may refuse to run if Consul's
+    // servers do not answer, since they may have accepted writes. We are about to stop those
+    // servers ourselves. Record that, so that an interrupted `-undo` can be run again.
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
@@ -626,8 +632,10 @@ async fn add_unchecked_servers(
     Ok(())
 }
 
-/// Returns those of `servers` that the gossip pool does not list, not even as failed. If such a
-/// name appears later, that server has joined, whereas a listed name may belong to an old server.
+/// Returns those of `servers` that the gossip pool does not list, not even as failed. If one of
+/// these names appears in the pool later, the caller knows that the server has joined. A name that
+/// is already listed proves nothing, because it may be left over from before the migration to
+/// Tribune.
 fn not_in_pool(servers: &Servers, report: &ModeReport) -> Servers {
     let mut absent = servers.clone();
     absent.retain(|name, _| {
@@ -666,7 +674,8 @@ async fn stop_consul_servers(
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
             // Until it has stopped, a Consul server could still join the gossip pool and accept
-            // writes, which the undo would lose.
+            // writes, which a return to Tribune's data would lose. So check on each iteration that
+            // returning to Tribune is still safe.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, unseen_servers);
             check_undo(flags, report.mode, contact, journal.progress)?;

@@ -162,9 +162,9 @@ impl JoinedServers<'_> {
             return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
-        // We do not know which members were silent. If all client agents could be among them, a
-        // firewall may be blocking the gossip port. Without client agents, one silent member is
-        // enough.
+        // We know how many members did not reply to Consul's server by UDP, but not which ones.
+        // Fail if they could include all client agents, because a firewall may then be blocking the
+        // gossip port. In a pool without client agents, any missing reply is a failure.
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }

@@ -99,8 +99,8 @@ pub(super) fn files(
                 let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
                 files.insert(file, content);
             } else {
-                // `acl.initial_file` accepts only UUIDs, so this secret goes into the
-                // configuration.
+                // The operator's ACL token is not a UUID, which `acl.initial_file` requires. So
+                // write the token into the configuration itself.
                 settings.insert(MANAGEMENT_KEY, json!(secret));
             }
         }

@@ -123,8 +123,8 @@ async fn start_and_restore(
     restore_into(&client, archive).await
 }
 
-/// Waits until the server has elected itself and accepts its token. If it exits or takes too long,
-/// the error quotes the last line of its log.
+/// Waits until the temporary server has elected itself, and accepts the ACL token that `api` sends.
+/// If the server exits or takes too long, the error quotes the last line of its log.
 async fn await_start(server: &mut Child, api: &Client, log: &Path) -> Result<(), RehearsalError> {
     let began = Instant::now();
     while api.get("/v1/acl/token/self").consistent().await.is_err() {

@@ -31,8 +31,9 @@ use crate::target::Tribune;
 /// coordinate. In a small pool, it does so at least every 30 seconds, and the servers need a little
 /// longer to store it.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
-/// Extra waiting time for each agent in the pool. Each member lengthens the interval between an
-/// agent's network coordinate updates by up to this much.
+/// How much longer to wait for Consul's agents to reach Tribune's servers, for each agent in the
+/// pool. An idle agent may contact the servers only to update its network coordinate, and each pool
+/// member lengthens the interval between those updates by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The route that lists the addresses of the Consul agents whose calls a server has answered.
@@ -56,8 +57,8 @@ struct Evidence {
     requests: HashMap<String, RequestResult>,
     /// The IP addresses of the agents whose calls one of the new servers has answered.
     served: HashSet<IpAddr>,
-    /// The nodes' network coordinates when we first read them from Tribune. These values prove
-    /// nothing yet, because they may come from Consul's snapshot.
+    /// The nodes' network coordinates when we first read them from Tribune. They may come from
+    /// Consul's snapshot, so only a later change shows that an agent has reached Tribune's servers.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose network coordinate has changed since that first read. Each agent sends its
     /// own coordinate, so a change shows that it has reached Tribune's servers.

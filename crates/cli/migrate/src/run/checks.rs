@@ -112,9 +112,10 @@ impl Checks<'_> {
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
     /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
-        // `Standby` means that Tribune has served and was paused, as by `migrate back`. Tribune may
-        // then have newer data than Consul, and the migration would overwrite it. A new cluster
-        // that waits for Consul's data is `Withdrawn` instead.
+        // `Standby` means that Tribune has been serving the datacenter and its writes were paused,
+        // as by `migrate back`. Tribune may then have newer data than Consul, and the migration
+        // would overwrite it. A new cluster that waits for Consul's data passes this check, because
+        // its mode is `Withdrawn` (read-only, and hidden from Consul's agents).
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }
