@@ -69,8 +69,8 @@ struct ValueTest<'a> {
 enum Condition<'a> {
     /// A comparison that the filter contains.
     Check(&'a Check),
-    /// Tests whether a list element or map key is exactly this string. This is a step within a
-    /// comparison, so it is not negated.
+    /// Tests whether a list element or map key is exactly this string. The operators `in` and `not
+    /// in` both use this test to search a list or map.
     IsString(&'a str),
     /// Parses a string field as JSON, follows the rest of the selector inside it, and applies this
     /// condition to the value found there.

@@ -27,7 +27,8 @@ pub(super) struct Group {
     /// The estimated size of the group's changes. Above `rule.limits.bytes`, the oldest are
     /// dropped.
     pub bytes: u64,
-    /// One list of changes for each key that is not in `created`.
+    /// One list of changes for each key. To save memory, a key that was written only once usually
+    /// has no list, and is in the field `created` instead.
     changed: OldestFirst<ChangeList>,
     /// The rows of keys that were written only once, whose history is the creation note in the row.
     created: OldestFirst<KvRow>,
@@ -110,16 +111,20 @@ impl Group {
     /// Returns the time, the index and the key of the oldest change in this `Group`. That change is
     /// dropped first when the history exceeds its limits.
     ///
-    /// After `order_by_index`, the sorted sets report a time of 0 here, so that a wrong clock
-    /// cannot affect which change is the oldest. `HasAge::age` still returns the wall-clock time.
+    /// Once `order_by_index` has switched the group to ordering its changes by log index, the
+    /// returned time is 0. A wrong clock then cannot affect which change counts as the oldest.
     pub fn oldest(&self) -> Option<Age<'_>> {
         let changed = self.changed.first().map(|(age, _)| age);
         let created = self.created.first().map(|(age, _)| age);
         changed.into_iter().chain(created).min()
     }
 
-    /// Returns the row of the key with the oldest recorded change, if that key's history is stored
-    /// in the row itself. Returns `None` if the oldest change is in a `ChangeList`.
+    /// Returns the row of the key with the oldest recorded change, if that change is stored in the
+    /// row itself. A key that was written only once usually keeps its history there, to save
+    /// memory.
+    ///
+    /// Returns `None` if the oldest change is in a separate `ChangeList`, so that there is no row
+    /// to remove from this group.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -133,8 +138,9 @@ impl Group {
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
         self.bytes += new.bytes();
         match old {
-            // `self.changed` identifies a list by its oldest change. If that is the same in both
-            // lists, inserting `new` overwrites `old`, and only the size needs correcting.
+            // `old` and `new` are lists of changes to the same key. If both start with the same
+            // change, they sort as equal in `self.changed`. Inserting `new` then overwrites `old`,
+            // and only the size needs correcting.
             Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}

@@ -177,7 +177,8 @@ fn row_before(
     floor: Index,
     target: &KeyOrPrefix,
 ) -> Result<Option<Arc<KvRow>>, HistoryError> {
-    // The replaced row was already there at `index`, so no change in between can be missing.
+    // `next.before` holds the row that the change `next` overwrote. If that row was last modified
+    // at or before `index`, it is the row that the key had at `index`.
     if let PreviousState::Row(row) = &next.before
         && row.modify_index <= index
     {
@@ -191,7 +192,8 @@ fn row_before(
             index,
         });
     }
-    // Without a known previous change, only the floor proves that none is missing after `index`.
+    // The history is complete only after the index `floor`. If we do not know when the key last
+    // changed before `next`, the history may have dropped a change between `index` and `floor`.
     let is_previous_unknown = next.previous == UNKNOWN_INDEX;
     if is_previous_unknown && index < floor {
         return Err(too_old(target, floor));

@@ -35,8 +35,11 @@ const QUICK_MS: u64 = 1000;
 const QUICK_KEPT: usize = 5;
 /// The most expired changes that are removed from the KV history while one log entry is applied.
 const EXPIRED_MAX: usize = 256;
-/// The longest reason for a write that fits in a row's creation note. The limit is low because the
-/// note stays in memory as long as the row does, regardless of the retention limits.
+/// The time, author and reason of a key's first write can be stored in the key's row, if the reason
+/// is at most this long. A write with a longer reason goes into a separate list of changes.
+///
+/// The limit is low because data in the row stays in memory as long as the row does, regardless of
+/// the retention limits.
 const NOTE_REASON_BYTES_MAX: usize = 32;
 
 /// The recorded changes of all KV keys. Recording begins only when all servers support it
@@ -57,12 +60,14 @@ pub(crate) struct HistoryTables {
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// A key that was written only once can have its history in its own row (`row.creation`). That
-    /// field stays set after the history drops the change, so `has_live_note` must check whether it
-    /// still counts. Rows written after this index need no such check, which speeds up scans.
+    /// A row with a modify index above this one cannot have an outdated `row.creation`.
     ///
-    /// Whoever drops or replaces that change while the row stays in the KV table must raise this
-    /// index to at least the row's modify index.
+    /// A key that was written only once can keep its history in `row.creation`. That field cannot
+    /// be cleared when the history drops or replaces the write, so a scan needs a lookup to find
+    /// out whether the field is outdated. Scans skip the lookup for rows above this index.
+    ///
+    /// Code that makes the field outdated, while the row stays in the KV table, must therefore
+    /// raise this index to at least the row's modify index.
     notes_dropped_through: Index,
     /// True if the log index, which a wrong clock cannot disturb, decides which changes are the
     /// oldest. Wall-clock time decides until all servers support this order (`LEVEL_EXPIRY`).
@@ -234,8 +239,8 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // The change to drop is stored either in its key's row, if the key was written only once,
-        // or at the start of the key's list of changes.
+        // If the key was written only once, its oldest change is usually stored in the key's row.
+        // Otherwise, the change is at the start of the key's list of changes.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             raise(&mut self.notes_dropped_through, index);
@@ -276,9 +281,9 @@ impl HistoryTables {
                 return;
             }
         }
-        // `changes` replaces the history that is stored in `row.creation`. That field cannot be
-        // cleared, because readers share the row. Raise `notes_dropped_through`, so that queries
-        // check whether the field still counts before they use it.
+        // `row.creation` records the key's first write, and cannot be cleared. From here on, the
+        // key's history is `changes` instead. Queries check for an outdated `row.creation` only in
+        // rows up to the index `notes_dropped_through`, so raise that index to include this row.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             raise(&mut self.notes_dropped_through, row.modify_index);
             self.convert_to_list(row);
@@ -316,12 +321,12 @@ impl HistoryTables {
         *stored == creation
     }
 
-    /// If the key's history is stored in `row` itself, moves it to a `ChangeList`, to which more
-    /// changes can be added.
+    /// A key that was written only once can keep that write in `row.creation`. If this key does,
+    /// moves the write to a `ChangeList`, to which more changes can be added.
     ///
-    /// `row.creation` stays set, which is harmless if a write has replaced the row. If the row
-    /// stays in the KV table, the caller must raise `notes_dropped_through`, or queries would still
-    /// take that field for the key's history.
+    /// `row.creation` cannot be cleared, so it becomes outdated. Scans check for that only in rows
+    /// up to the index `notes_dropped_through`. If the row stays in the KV table, the caller must
+    /// therefore raise that index to the row's modify index.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.has_live_note(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -332,8 +337,10 @@ impl HistoryTables {
     }
 
     /// True if the history of the key is currently stored in `row.creation`, as the time and author
-    /// of its only write. That field stays set after the write is dropped from the history or moved
-    /// to a `ChangeList`, because readers share the row.
+    /// of its only write.
+    ///
+    /// Finding that field set is not enough. It is a `OnceLock` in a shared row, so it cannot be
+    /// cleared when the history drops the write or moves it elsewhere.
     fn has_live_note(&self, row: &Arc<KvRow>) -> bool {
         has_creation_note(row)
             && self
@@ -498,8 +505,9 @@ impl HistoryTables {
         let was_off = earlier.limits.changes == 0;
         let floor = if was_off { index } else { earlier.floor };
 
-        // Adding or removing a rule can move keys to another group. So take their histories out
-        // here, and put them back below.
+        // Keys are grouped by the retention rule that applies to them. Adding or removing the rule
+        // for `prefix` can move keys to another group. So take their histories out here, and put
+        // them back below.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let moved_lists = self.take_lists(&target, &earlier.prefix);
         let moved_rows = self.take_noted_rows(&target, &earlier.prefix);
@@ -524,8 +532,9 @@ impl HistoryTables {
         self.add_gap(prefix.clone(), floor);
     }
 
-    /// Puts back the histories that `set_rule` took out, trimmed to the rule that now applies to
-    /// `prefix`. Discards them if that rule keeps no changes.
+    /// Stores the histories of the keys under `prefix` again, after `set_rule` has taken them out
+    /// to change their retention rule. Trims them to the rule that now applies, or discards them if
+    /// that rule keeps no changes.
     fn put_back(&mut self, prefix: &Key, noted_rows: &[Arc<KvRow>], lists: Vec<ChangeList>) {
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
@@ -562,9 +571,9 @@ impl HistoryTables {
         lists
     }
 
-    /// Like `take_lists`, but for keys whose history is stored in their own row. Removes from the
-    /// history those that match `target` and fall under the retention rule for `rule_prefix`, and
-    /// returns their rows.
+    /// Removes keys from the history that were written only once and keep that write in
+    /// `row.creation`, and returns their rows. Takes only the keys that match `target` and fall
+    /// under the retention rule for `rule_prefix`.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {
@@ -775,7 +784,8 @@ fn keep_newest(changes: &mut Changes, changes_max: usize) {
 }
 
 /// True if `row` stores the time and author of the write that created its key. The row keeps them
-/// even after the history has dropped that write, which `has_live_note` detects.
+/// even after the history has dropped that write. To find out whether the write is still part of
+/// the history, use `has_live_note`.
 fn has_creation_note(row: &KvRow) -> bool {
     row.creation.0.get().is_some()
 }

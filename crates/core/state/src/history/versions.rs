@@ -88,9 +88,9 @@ impl<'a> Search<'a> {
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let covers_all_keys = self.target.key.is_empty();
         let has_lower_bound = self.after > Index(0);
-        // The journal helps only if it holds all wanted versions. That is likely for a search of
-        // all keys, which soon finds `limit` of them, and for a search after an index. A single key
-        // needs no scan anyway.
+        // The journal buffers only the most recent changes, so it suits a search that need not look
+        // far back. A search of all keys soon finds `limit` versions, and a search with a lower
+        // bound stops at `self.after`. A search for a single key is fast without the journal.
         let is_worthwhile = self.target.is_prefix && (covers_all_keys || has_lower_bound);
         let includes_newest = now < self.before;
         if !is_worthwhile || !includes_newest {
@@ -106,7 +106,8 @@ impl<'a> Search<'a> {
             // older change can be in the result. A change at exactly that index can, because ties
             // are broken by key name.
             if found.len() >= self.limit && change.index < oldest_found {
-                // It then does not matter how much further back the journal reaches.
+                // We have found enough keys, and the remaining changes are too old to be in the
+                // result.
                 return Some(found.into_values().collect());
             }
             let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref()) else {
@@ -199,8 +200,9 @@ fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Inde
 /// Returns the index and the value of the version that `change` has replaced, or `None` if no
 /// earlier version is known.
 fn replaced(change: &Change) -> Option<(Index, PreviousState)> {
-    // `previous` is the index of the key's preceding change, or 0 if that is not known. The
-    // replaced row's own index is the second choice, because a deleted key has no row.
+    // Find the index of the version that `change` has replaced. Prefer `change.previous`, the index
+    // of the key's preceding change, which is available even if that change was a deletion. If it
+    // is unknown (0), use the modify index of the row that `change` overwrote.
     let knows_previous_change = change.previous > Index(0);
     let index = if knows_previous_change {
         change.previous

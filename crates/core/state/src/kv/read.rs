@@ -42,8 +42,8 @@ impl KvQuery {
     /// Returns the key or prefix whose changes wake this query when it blocks.
     ///
     /// As in Consul, a query that lists a prefix with no keys under it also wakes for keys with
-    /// similar names. The prefix is shortened until it matches some keys, and then until it matches
-    /// more. With the keys `app/dns` and `app/web`, a query for `app/db/` thus watches `app/`.
+    /// similar names. For example, with the keys `app/dns` and `app/web`, a query for `app/db/`
+    /// watches `app/`. `shared_with_neighbours` explains how that shorter prefix is chosen.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -139,8 +139,8 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
 /// True if a tombstone comes from the recursive delete of a prefix that is shorter than `listed`.
 /// `tree_bytes` is the length of the deleted prefix, or `None` after the delete of a single key.
 ///
-/// Such a tombstone does not count as the listed prefix's own. If `a/` was deleted recursively,
-/// Consul acts as if there were no tombstones under `a/b/`.
+/// If `a/` was deleted recursively, Consul computes the index for the empty prefix `a/b/` as if
+/// there were no tombstones under it. `prefix_index` uses this function to do the same.
 fn is_wider_delete(tree_bytes: Option<u32>, listed: &Key) -> bool {
     tree_bytes.is_some_and(|deleted_bytes| (deleted_bytes as usize) < listed.as_bytes().len())
 }

@@ -358,7 +358,8 @@ impl KvTables {
             let name = name_of(row.key());
             let is_repeated = names.last().is_some_and(|last| last.as_bytes() == name);
             if is_repeated {
-                // Keys are unique, so a name that two keys share was cut after a separator.
+                // `name` is a key's first path segment, such as `a/`. This is the second key that
+                // starts with `name`, so skip all remaining keys that do.
                 let next_name = prefix_end(&full_key(name));
                 rows = self.rows.starting_at(next_name.as_slice());
             } else {

@@ -117,8 +117,7 @@ impl ConnectTables {
     }
 
     /// Decides whether to keep trusting `replaced`, the root certificates that this datacenter had
-    /// before a restore. Call this after `self.roots` has been set to the backup's roots. A restore
-    /// does not replace the ledger, so that still describes the time before the restore.
+    /// before a restore. Call this after `self.roots` has been set to the backup's roots.
     ///
     /// If the backup is an older state of the same CA, the replaced roots stay trusted, because
     /// certificates that they have signed are still in use. If the backup is from another CA, the
@@ -129,10 +128,11 @@ impl ConnectTables {
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // Forget that the replaced roots were this datacenter's own, which `was_own_root` reads
-            // from the ledger's `LeafKind::Agent` entries. Otherwise, restoring a backup with those
-            // roots would look like a return to an older state of the new CA, whose roots would
-            // then stay trusted.
+            // The restore has switched this datacenter from one CA, A, to another, B. Remove the
+            // ledger entries that record A's roots as having signed our agents' certificates.
+            // Otherwise, a later restore of a backup of A would find A's roots there, and conclude
+            // that the CA has not changed. It would then keep trusting B's roots, although it is
+            // meant to replace them.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
@@ -152,9 +152,9 @@ impl ConnectTables {
     /// roots at some time. `replaced` lists the roots that the datacenter had just before the
     /// restore.
     fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
-        // An older root may have left the list `replaced` already. The ledger still tells that it
-        // was this datacenter's own: it has an entry for each root that has signed certificates for
-        // this datacenter's agents, and the entry usually outlives the root.
+        // `root` may be so old that this datacenter had already removed it before the restore. So
+        // also look in the CA's ledger. The ledger has an entry for each root that has signed
+        // certificates for this datacenter's agents, and the entry usually outlives the root.
         let use_by_agents = RootUse {
             root_id: root.id.clone(),
             kind: LeafKind::Agent,

@@ -33,7 +33,7 @@ pub(super) fn folder<'a>(
         if is_new {
             total += 1;
         }
-        // The current entry is the last one counted, so its position starts at 1.
+        // `total` already includes the current entry, so the first entry has position 1.
         let position = total;
         let is_on_page = position > query.offset && position <= query.end();
         if !is_on_page {

@@ -180,6 +180,7 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
             order.push(target);
         }
     }
-    // Drop the query's own datacenter and service again.
+    // Leave out the first item, the query's own datacenter and service. It was only in the list to
+    // keep the query from failing over to itself.
     order.split_off(1)
 }

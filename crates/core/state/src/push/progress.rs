@@ -150,25 +150,30 @@ impl TargetVersion {
         }
     }
 
-    /// Returns true if `version`, which a node reports for one prefix, has the awaited values.
-    /// `running` lists the ids of the rollouts in progress.
+    /// Returns true if `version`, the version of the keys that a node reports for one prefix, meets
+    /// this target.
+    ///
+    /// `running` lists the ids of the rollouts in progress. A node that still uses values from any
+    /// other rollout is out of date.
     ///
     /// `newest` is the index of the last change under the prefix. Reaching it is enough even if the
-    /// awaited index is higher, because the keys have not changed since.
+    /// target's index is higher, because the keys have not changed since.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         let rollouts_in_use = &version.pushes;
         match self {
             TargetVersion::Index(index) => {
                 let required_index = index.min(newest);
                 let has_all_changes = version.index >= required_index.0;
-                // A rollout that has ended may have been cancelled, so a node that still uses its
-                // values is out of date until it reads the keys again.
+                // A rollout gives a node trial values that override the stored keys. If the node
+                // still uses those of a rollout that has ended, we cannot tell here whether they
+                // were stored or cancelled. So the node counts as out of date until it reads the
+                // keys again.
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && rollouts_in_use.iter().all(is_running)
             }
-            // The node must have read the keys at exactly `index`, because later writes replaced
-            // some values. It must also use no values from a rollout, which would override the keys
-            // that it read.
+            // The target is the write at `index`, and later writes have overwritten some of its
+            // keys. So a node is known to have all values of that write only if it read the keys at
+            // exactly `index`, and no rollout overrides them with trial values.
             TargetVersion::Replaced(index) => {
                 version.index == index.0 && rollouts_in_use.is_empty()
             }
@@ -244,11 +249,13 @@ fn sync_state(sync: &SyncStatus, reaches_target: &dyn Fn(&KeysVersion) -> bool) 
             NodeState::Behind
         };
     };
-    // A failure that names no version is not caused by the values, so newer values will not help.
-    // For example, the node may not be allowed to read the keys.
+    // `failed` is the version of the keys that the node could not apply. It is `NO_VERSION` if the
+    // error has nothing to do with the keys' values, for example because the node may not read the
+    // keys. Newer values will not help then.
     let fails_every_version = failed.index == NO_VERSION;
-    // A sync that has not tried the awaited values yet may still succeed with them, so it is only
-    // behind. An error while or after applying those values is a failure.
+    // If the error concerns only a version of the keys that does not meet the target, the node may
+    // still succeed with the target version, so it is only behind. An error while or after applying
+    // the target version is a failure.
     if has_applied_target || fails_every_version || reaches_target(failed) {
         NodeState::Failed
     } else {

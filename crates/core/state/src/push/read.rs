@@ -64,8 +64,10 @@ pub enum PushBody {
 /// Tells a node which cluster its synced keys come from, and when that cluster was last restored or
 /// recovered.
 ///
-/// The keys are fetched by a separate query, and the cluster might be rebuilt or restored in
-/// between. So this also identifies the first key, which both answers must agree on.
+/// The node fetches the keys with a separate query, and the cluster might be rebuilt or restored
+/// between the two queries. To help detect that, this answer includes the first key under the
+/// synced prefix. If the fetched keys start with a different one, the node treats their origin as
+/// unknown.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
@@ -138,9 +140,10 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut applied_rollout_ids = Vec::new();
         for (rollout_id, edits) in &self.pending {
-            // If a key does not have the modify index that its edit expects, the edits were made
-            // for another state, or have been stored by now. Apply none, to avoid mixing two
-            // states.
+            // Each of the rollout's edits holds the modify index that its key had when the rollout
+            // began. If a key in `keys` has a different index, the edits do not belong on top of
+            // these keys. For example, the rollout may have stored them already. Skip the whole
+            // rollout then, so that the node does not see only a part of it.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -170,9 +173,11 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    // `floor` keeps a blocking query's index from going backwards when old rollouts are removed.
-    // `Intact`, `Origin` and `Followers` report `floor` alone as their index. Do not use them as
-    // blocking queries, because a change to their result would not wake them.
+    // `floor` is the lowest index that these queries report. It keeps a blocking query's index from
+    // going backwards when old rollouts are removed.
+    //
+    // The variants `Intact`, `Origin` and `Followers` of `PushQuery` report `floor` even if their
+    // result has changed since. They are therefore not suitable as blocking queries.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {
@@ -298,7 +303,7 @@ fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
 }
 
 /// Counts the readable keys under `prefix` that are still as the write at the index `written` left
-/// them. A key also counts as replaced if a later rollout is trying out a new value for it.
+/// them. Leaves out a key if a later rollout is trying out a new value for it on some nodes.
 fn count_intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let mut keys: SortedSet<&[u8]> = last_changes(&target, tables)

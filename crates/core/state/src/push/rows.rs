@@ -109,13 +109,13 @@ pub struct Rollout {
     /// - After the rollout has ended, they have no values, and only show which keys it affected.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that were given the new values, by lower-case name, each with the services that it
-    /// ran at that time. If one of those services disappears, the values may have broken it, so the
-    /// rollout stops.
+    /// The nodes that have received this rollout's new KV values, by lower-case name, each with the
+    /// services that it ran at that time. If one of those services disappears, the values may have
+    /// broken it, so the rollout stops.
     ///
-    /// At first, the map has only the nodes that were chosen to try the values early. The write to
-    /// the KV store adds all other live nodes that sync a changed key, and the end of the rollout
-    /// empties the map.
+    /// At first, the map has only the nodes that were chosen to try the values early. When the
+    /// rollout's final step writes the values to the KV store, all other live nodes that sync a
+    /// changed key are added. The end of the rollout empties the map.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
     /// The prefix that a caller must be allowed to read in order to see a node's error message,
@@ -191,10 +191,14 @@ impl Rollout {
     /// Returns the nodes that must report having applied the new values before the rollout
     /// continues.
     ///
-    /// Before the write to the KV store, these are the selected nodes. Afterwards, they include the
-    /// other nodes that sync a changed key, unless those have been down since before the rollout.
+    /// A rollout first sends its values directly to the nodes that its plan lists for each step,
+    /// and only those must report. Its final step writes the values to the KV store. From then on,
+    /// the other nodes that sync a changed key must report too, unless they have been down since
+    /// before the rollout.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
-        // A node that was given the new values must report, even if it has stopped syncing since.
+        // A node that was sent the new values must confirm to the leader that it has applied them.
+        // Keep waiting for that even if the node has stopped syncing the keys, or it would count as
+        // up to date.
         let must_report =
             |node: &NodeName| self.follower(catalog, pushes, node, Some(&self.prefix));
         if self.written().is_none() {
@@ -205,8 +209,10 @@ impl Rollout {
         followers
     }
 
-    /// Returns the nodes that sync one of the rollout's keys but are not in `self.witnesses`.
-    /// Leaves out those that have been down since before the rollout.
+    /// Returns the nodes that sync one of the rollout's keys, but are not yet recorded in
+    /// `self.witnesses` as having been sent the new values. Once the values are in the KV store,
+    /// these nodes must confirm them too. Leaves out nodes that have been down since before the
+    /// rollout.
     fn followers_besides_witnesses(
         &self,
         catalog: &CatalogTables,

@@ -32,7 +32,8 @@ use crate::store::{Tables, Writer};
 const PAUSE_MS_MAX: u64 = 60_000;
 /// The maximum number of pushes that may be waiting for further parts at the same time.
 const INCOMPLETE_MAX: usize = 64;
-/// The maximum total size of the stored parts of all pushes.
+/// A push (an atomic write of many keys) that is too large for one log entry arrives in parts,
+/// which are stored until the last one arrives. This limits the total size of all stored parts.
 ///
 /// The size includes key names, whereas `PUSH_BYTES_MAX` counts only values. The limit leaves room
 /// for four pushes of the maximum size, plus half as much again for their key names.
@@ -206,10 +207,10 @@ fn try_apply(
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
-            // The explanation in `why` may quote a secret KV value, so it is stored only as the
-            // rollout's error message, which ACLs guard strictly. The sender may have repeated it
-            // in `by.reason`, which more callers can read in the KV history, so both branches
-            // overwrite that field.
+            // `why` explains why the rollout is being stopped, and may quote a secret KV value. So
+            // it is stored only as the rollout's error message, which ACLs guard strictly. The
+            // sender of the `Stop` command may have put the same text in `by.reason`, which more
+            // callers can read in the KV history. Both branches therefore overwrite `by.reason`.
             if let Some(rollout) = find_running(writer.tables, is_named) {
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
@@ -323,9 +324,12 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// Assembles a push: removes the edits that are stored under `id`, appends `last_edits`, and
-/// validates the result. Edits to keys that are in use as locks are dropped without an error, so
-/// that the push does not disturb the programs that hold those locks.
+/// Returns all edits of a push, an atomic write of many keys that may have arrived in several
+/// parts. Takes the edits of the earlier parts out of the buffer for `id`, appends `last_edits`,
+/// and validates the result.
+///
+/// Edits to keys that are in use as locks are dropped without an error, so that the push does not
+/// disturb the programs that hold those locks.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -610,7 +614,8 @@ fn evict_oldest_ended(tables: &mut Tables) {
         && let Some((ended_at, id)) = ended.iter().min()
     {
         // A blocking query for rollouts reports the highest index among them, but at least `floor`.
-        // Set `floor`, so that the removal does not lower the reported index.
+        // Set `floor` to the index at which this rollout ended, so that removing the rollout does
+        // not lower the reported index.
         pushes.floor = *ended_at;
         pushes.rollouts.remove(id);
     }

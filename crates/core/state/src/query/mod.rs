@@ -147,9 +147,6 @@ impl Query {
 
 /// The two indexes that matter for a blocking query: the one to report, and the one that decides
 /// whether the query stops waiting. They are found without running the query.
-///
-/// `answer` corresponds to `Answer::index`. `change` is not part of an `Answer`, and is unrelated
-/// to `Answer::index_without_wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change

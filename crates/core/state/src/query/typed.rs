@@ -82,7 +82,6 @@ macro_rules! queries {
 
 // Constructors for miscellaneous queries. Each of these has its own variant of `Body` for its
 // result, whereas the groups further down share a variant such as `Body::Kv`.
-// The results of these queries are variants of `Body` itself, with nothing to unwrap first.
 queries! { Query: body => body;
     sessions(which: SessionQuery) = Query::Session(which) => Body::Session: Vec<Arc<SessionRow>>;
     coordinates(which: CoordinateQuery) = Query::Coordinate(which)

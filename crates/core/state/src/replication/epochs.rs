@@ -23,8 +23,9 @@ pub const LEADER_EPOCHS_MAX: usize = 128;
 /// The value of `EpochIndex::epoch` for a write whose datacenter of origin is unknown.
 pub const UNKNOWN_EPOCH: u64 = 0;
 
-/// The epochs of one datacenter's Raft log, oldest first. Each element names the first write of an
-/// epoch, by the epoch's id and its first log index.
+/// The epochs of one datacenter's Raft log, oldest first. An epoch is a stretch of the log, and
+/// each election, restore or recovery begins a new one. Each element holds an epoch's id and its
+/// first log index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epochs(pub(super) Vec<EpochIndex>);
@@ -63,14 +64,17 @@ impl Epochs {
     /// True if this datacenter's log still includes the write that `position` identifies, and no
     /// restore or recovery has happened since that write.
     ///
-    /// Folding an epoch changes its id, so the result is false for a position that has the old id.
+    /// `position` names the stretch of the log (the epoch) that contains the write. Very old epochs
+    /// are merged under a new id to save space, and the result is false for a position that still
+    /// has the old id.
     pub(super) fn continues_from(&self, position: EpochIndex) -> bool {
         let present_era = self.0.last().map(|start| Era::of(start.epoch));
         present_era == Some(position.era()) && self.write_at(position.index) == position
     }
 
-    /// Returns the id of the first epoch of each era, oldest first. Other datacenters use these ids
-    /// to recognize this cluster's own writes, and to notice that it has been restored.
+    /// Returns the ids of the epochs (stretches of the log) that began with the cluster's creation,
+    /// a restore or a recovery, oldest first. Other datacenters use these ids to recognize this
+    /// cluster's own writes, and to notice that it has been restored.
     pub(super) fn first_of_each_era(&self) -> Vec<u64> {
         let mut epochs: Vec<u64> = self.0.iter().map(|start| start.epoch).collect();
         epochs.dedup_by_key(|epoch| Era::of(*epoch));
@@ -98,9 +102,10 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
-            // List the first epoch of an era even if it begins after `last`. Its entry then covers
-            // none of its writes, and only names the era. Two datacenters look for a common era in
-            // their vectors, to check that one has replicated from the other before.
+            // An era is the part of the log between two restores or recoveries. To check that one
+            // datacenter has replicated from another before, the two look for a common era in their
+            // version vectors. So every era gets an entry in `vector`, even if it begins after
+            // `last`.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));
@@ -110,16 +115,18 @@ impl Epochs {
         vector
     }
 
-    /// Begins an epoch with a random id for a new leader, whose log entries start at `first_index`.
-    /// If more than `LEADER_EPOCHS_MAX` leaders then have an epoch of their own, folds the oldest.
+    /// Begins an epoch (a stretch of the log with a random id) for a new leader, whose log entries
+    /// start at `first_index`. If more than `LEADER_EPOCHS_MAX` leaders then have an epoch of their
+    /// own, the oldest of these epochs gives up its id and is merged with the ones before it.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // Epochs are not recorded until all servers support them, when `begin_tracking` adds
-            // the first one.
+            // The list stays empty until all servers support tracking writes for replication.
+            // `begin_tracking` then adds its first element.
             return;
         };
-        // The list of epochs must stay sorted, and a restore may have begun an epoch since the new
-        // leader chose `first_index`. So the leader's epoch begins no earlier than the present one.
+        // The list must stay sorted by index. `first_index` is where the new leader's log entries
+        // start, but a restore may have added an element with a higher index since the leader chose
+        // it. So start no earlier than `present`, the last element.
         self.begin(
             present.era().leader_epoch(random),
             first_index.max(present.index),
@@ -132,8 +139,8 @@ impl Epochs {
         }
     }
 
-    /// Returns the start of each epoch that began with an election and has not been folded yet,
-    /// oldest first.
+    /// Returns the start of each epoch (stretch of the log) that began with an election, oldest
+    /// first. Leaves out the old epochs that have been merged under a shared id to save space.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
@@ -146,8 +153,11 @@ impl Epochs {
         leader_epochs
     }
 
-    /// Folds the epoch that starts at `oldest`: gives it the id that the old epochs of its era
-    /// share, and joins it to the preceding epoch if that has the same id.
+    /// Merges the epoch (stretch of the log) that starts at `oldest` with the old epochs before it,
+    /// so that the list does not grow with every election.
+    ///
+    /// All merged epochs between two restores or recoveries share one reserved id. This gives the
+    /// epoch that id, and joins it to the preceding epoch if that has the same id.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();

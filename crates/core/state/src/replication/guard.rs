@@ -105,9 +105,10 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Check all replicated rows, even those that accept ordinary writes. Such writes are allowed
-    // only because older versions of Tribune replicate with them, and that reason does not apply to
-    // `Adopt`.
+    // Find out whether any of the command's rows is replicated from another datacenter. Include
+    // replicated rows that still accept ordinary writes. They accept those only because older
+    // versions of Tribune replicate with ordinary writes, and replication does not need this
+    // command.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
@@ -206,16 +207,18 @@ impl CopiedPrefix<'_> {
         }
     }
 
-    /// Returns true if a client may delete all keys under `tree`, which must overlap the copied
-    /// prefix. One key that may not be deleted makes the whole delete fail.
+    /// Returns true if a client may delete all keys under `tree`, which must overlap `self.prefix`,
+    /// the prefix that is replicated from another datacenter. If even one of those keys is a
+    /// read-only replica, the whole delete is refused.
     fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
         // The keys under both `tree` and `self.prefix` are those under the longer of the two. `max`
         // finds the longer prefix, because it sorts last.
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // Replicated keys are read-only, except for deleting leftover local keys. A delete within
-        // the replicated prefix that matches no key removes no leftovers, so it is refused.
+        // Within the replicated prefix, the only write allowed is deleting local keys that the
+        // source datacenter never had. A delete that matches no key is not such a write, so it is
+        // refused like any other.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

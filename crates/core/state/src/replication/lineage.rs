@@ -34,8 +34,8 @@ impl EpochIndex {
     }
 }
 
-/// The bits of an epoch id that identify its `Era`. The high 32 bits tell the epochs of one era
-/// apart.
+/// The bits of an epoch id that identify its `Era`, the part of a cluster's log between two
+/// restores or recoveries. Elections divide an era into epochs, which the high 32 bits tell apart.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// A period in a cluster's history. It begins when the cluster is created, restored from a backup
@@ -49,6 +49,8 @@ impl Era {
     }
 
     /// Returns the reserved id under which the oldest epochs of this era are merged to save space.
+    /// An era lasts from one restore or recovery to the next, and each election within it begins a
+    /// new epoch.
     pub(super) fn folded_epoch(self) -> u64 {
         let high_bits_all_ones = !ERA_MASK;
         high_bits_all_ones | self.0
@@ -90,20 +92,26 @@ pub struct VersionVector(pub SortedMap<u64, Index>);
 impl VersionVector {
     /// True if this version vector includes `write`.
     ///
-    /// A write in a folded epoch is recognized by its era and index alone. That can be wrong if
-    /// servers were restarted from old disk images and reused the index. ADR 34 in `docs/adr`
-    /// accepts this risk for such old writes.
+    /// A write is normally identified by its log index and by the id of its leader's epoch (time in
+    /// office). To save space, very old epochs are merged under one id, so that only the index
+    /// tells their writes apart. The result can then be wrong if servers were restarted from old
+    /// disk images and reused the index. ADR 34 in `docs/adr` accepts this risk for such old
+    /// writes.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write's id no longer says which leader made it, but this vector may still list it
-            // under that leader's id. So any epoch of the era counts.
+            // `write` is so old that the id of its leader's epoch was replaced by an id that many
+            // old leaders share. `self` may still list it under the original id, which we cannot
+            // recover. So accept an entry for any leader in the same era (the time between two
+            // restores or recoveries).
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Another leader's epoch proves nothing, because that leader may have lost the write and
-        // reused its index. But the write's own epoch may have been folded in this vector.
+        // Look for the entry of the leader that made the write, and for `folded_epoch`, the entry
+        // into which those of old leaders are merged. The entry of any other leader does not show
+        // that the write was seen, because that leader may have lost the write and reused its
+        // index.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 
@@ -149,10 +157,12 @@ impl Lineage {
             .any(|(scope, vector)| scope.has(id) && vector.has(write))
     }
 
-    /// Returns the epoch ids of the writes that `self` includes and `other` does not.
+    /// Finds the writes that `self` includes and `other` does not, and returns the ids of their
+    /// epochs (the stretches of a cluster's log in which they were made).
     ///
-    /// First limit both arguments to the same scope with `within`. This function does not keep
-    /// scopes apart, so the vector of one scope could hide a write that is missing from another.
+    /// First use `within` to limit both arguments to the same set of rows, such as one key prefix.
+    /// This function ignores which rows a version vector describes. So if `other` had replicated
+    /// one set of rows further than another, the writes that it lacks could go unnoticed.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let last_writes = self.0.values().flat_map(VersionVector::last_writes);
         last_writes
@@ -172,7 +182,8 @@ impl Lineage {
     }
 
     /// True if every write in `other` is included in at least one of the version vectors of `self`.
-    /// Scopes are not kept apart, so both lineages must already be limited to the same scope.
+    /// This ignores which rows a vector describes, so first use `within` to limit both arguments to
+    /// the same set of rows.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
         let mut unseen_by_self = other.epochs_beyond(self);
         unseen_by_self.next().is_none()
@@ -184,8 +195,9 @@ impl Lineage {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
         };
-        // The scope `Access` is `Policies` plus the tokens. While token replication is off, only
-        // the vector for `Policies` advances. If it is ahead, changes to tokens may be missing.
+        // `Policies` tracks the replication of ACL objects without tokens, and `Access` tracks it
+        // with tokens. While token replication is off, only `Policies` advances. So if `Policies`
+        // includes a write that `Access` lacks, changes to tokens may be missing.
         let with_tokens = self.0.get(&CopyScope::Access);
         policies
             .last_writes()
@@ -221,8 +233,10 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors. An epoch's own entry is redundant once
-    /// the shared entry for the old epochs of its era has reached the same index.
+    /// Removes redundant entries from the version vectors. A vector has an entry for each leader's
+    /// stretch of the log. To save space, a datacenter merges its oldest stretches under one shared
+    /// id. An old leader's own entry is redundant once the entry for that shared id has reached the
+    /// same index.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

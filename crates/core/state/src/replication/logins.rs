@@ -25,7 +25,8 @@ use crate::table::Table;
 /// delivers it later.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
-/// The value of `RowVersion::branch` for a row that no datacenter has kept in a conflict.
+/// The value of `RowVersion::branch` for an ordinary row. The field holds a random number instead
+/// if a datacenter has kept its own content of the row and rejected a conflicting replicated write.
 const NOT_DIVERGED: u64 = 0;
 
 /// True if the global token `token` was issued by an auth method of this datacenter. Deleting an
@@ -39,15 +40,18 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // A secondary that was restored from the primary's backup also lists the primary's eras as its
-    // own. Exclude the era from which we are replicating, or tokens that the primary creates would
-    // count as issued here.
+    // An era is the part of one cluster's log between two restores or recoveries. We issued the
+    // token if it was created in one of our own eras. But a secondary that was restored from the
+    // primary's backup also lists the primary's eras as its own. So exclude the primary's current
+    // era, or tokens that the primary creates would count as issued here.
     let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
     !is_in_current_era_of_primary(copies, created) && own_epochs.has_era(created.era())
 }
 
-/// True if `write` belongs to the era of the primary's log from which this datacenter replicates
-/// ACL objects. False if it does not replicate them, or has no position in that log at present.
+/// True if `write` was made in the primary's current era, that is, in the primary's log since its
+/// last restore or recovery. The era is taken from the point that ACL replication has reached in
+/// that log. False if this datacenter does not replicate ACL objects, or has no such point at
+/// present.
 fn is_in_current_era_of_primary(copies: &CopyTables, write: EpochIndex) -> bool {
     let acl_replication = copies.streams.get(&CopyScope::Access);
     let position_in_primary = acl_replication.and_then(|stream| stream.cursor);
@@ -77,9 +81,10 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // A token issued after the deletion comes from a new method with the same name, and is valid.
-    // But the leader's clock may have been ahead when a token was issued, so one that was revoked
-    // here before stays revoked, whatever its timestamp says.
+    // The token's auth method was deleted at `deleted_ms`. A token issued after that comes from a
+    // new method with the same name, and is valid. But the leader's clock may have been ahead when
+    // a token was issued, so a token that was revoked here before stays revoked, whatever its
+    // timestamp says.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
@@ -92,8 +97,9 @@ pub fn is_revoked_login(copies: &CopyTables, token: &VersionedRow) -> bool {
     is_login && copies.was_revoked(&token.row.id())
 }
 
-/// Records the deletion of an auth method. This is the first of two steps, and `queue_revocations`
-/// is the second.
+/// Records the deletion of an auth method, so that its global tokens can be revoked in other
+/// datacenters too. Call `queue_revocations` afterwards, which handles the tokens that a secondary
+/// datacenter has issued.
 pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
     if ignores_deleted_methods(writer) {
         return;
@@ -142,8 +148,8 @@ fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     !supports_revocations(writer) || !writer.tables.copies.has_begun()
 }
 
-/// True once the cluster's log format has these revocations. They came with `LEVEL_EXPIRY`, which
-/// is named after another of its rules.
+/// True once the cluster's log format (`level`) supports revoking the tokens of a deleted auth
+/// method in every datacenter.
 fn supports_revocations(writer: &Writer<'_>) -> bool {
     writer.tables.system.level >= LEVEL_EXPIRY
 }
@@ -180,11 +186,13 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
             index,
         },
         changed: copies.own_write(RowFamily::Access, index),
-        // The operator has just resolved the conflict over this token.
+        // A nonzero `branch` would mark the token as conflicting with another datacenter's version
+        // of it. The operator has just resolved that conflict by copying the token here.
         branch: NOT_DIVERGED,
     };
-    // `version` overrides the token's local indexes as the record of where it was created and last
-    // changed. Storing the current index with it lets `with_version` notice a later local write.
+    // Without an entry in `versions`, the token would count as created in this datacenter. The
+    // entry also holds the current index, so that a later local write to the token can be
+    // recognized by its higher index.
     let stored_at = index;
     copies.versions.insert(row.id(), (version, stored_at));
 }
@@ -210,9 +218,9 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
                 created: version_before.created,
                 ..restored
             };
-            // `with_version` assumes that a token was written locally if its create or modify index
-            // is above `stored_at`, and then ignores all or part of `version`. Both indexes come
-            // from the backup, so take the higher one.
+            // An entry in `versions` holds the index at which the token was stored. A token with a
+            // higher create or modify index counts as written here since then, which could make us
+            // its issuer again. So use the higher of the token's two indexes.
             let stored_at = row.modify_index.max(row.create_index);
             copies.versions.insert(id, (version, stored_at));
         }

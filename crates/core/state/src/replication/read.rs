@@ -169,11 +169,14 @@ fn last_write_index(view: &View, family: RowFamily) -> Index {
 /// Returns the index that the asking datacenter will send back to get the later changes.
 fn position_index(view: &View, family: RowFamily, last_write: Index) -> Index {
     match family {
-        // Changed keys are looked up in the journal, a buffer of the most recent changes. Report
-        // the newest log index, because that of the last KV write might soon fall out of it.
+        // The replicating datacenter will ask for the keys that changed after this index, and we
+        // look them up in a buffer of recent changes. Return the newest log index, because the
+        // buffer might soon not reach back to the last KV write.
         RowFamily::Keys => view.index(),
-        // The newest log index would wake the blocking query on every unrelated write. So report
-        // the latest event that the asking datacenter must hear about.
+        // Returning the newest log index would wake the replicating datacenter's blocking query on
+        // every unrelated write. So return the index of the last event that affects these rows: a
+        // write to them, a change that requires fetching them all again, a restore, a recovery or
+        // an election.
         RowFamily::Access | RowFamily::Entries => {
             let line = view.copies().lines.of(family);
             let must_fetch_all_at = line.log.floor;
@@ -234,12 +237,13 @@ fn has_position_moved(
     }
     match query.scope.family() {
         RowFamily::Keys => {
-            // If `asked` dropped out of the journal of recent changes, the asking datacenter would
-            // have to fetch all keys again. So send a newer position each time half of the journal
-            // has been overwritten.
+            // `asked` is the point in our log up to which the other datacenter has replicated. If
+            // our buffer of recent changes (the journal) stopped reaching back that far, that
+            // datacenter would have to fetch all keys again. So send it a newer point each time
+            // half of the buffer has been overwritten.
             let half_overwritten_at = view.journal().turned;
-            // Each reply also names the upstream datacenters, so a change of the replication setup
-            // needs a new reply too.
+            // Our reply to the replicating datacenter names the datacenters from which we replicate
+            // these keys ourselves. So send a new reply when our replication setup has changed.
             let replication_changed_at = view.copies().reconciled_at;
             half_overwritten_at.max(replication_changed_at) > asked.index
         }
@@ -309,8 +313,9 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
 /// Adds all rows in `scope` to the reply `changes`, along with the recent deletions.
 ///
 /// For a KV prefix, the reply also says where old values were erased and where their history is
-/// turned off, because the asking datacenter must do the same. Partial replies do not need this
-/// information: erasing values clears the journal, so the next request gets all rows.
+/// turned off, because the asking datacenter must do the same. A reply with only the changed rows
+/// does not need this information. Erasing values clears the buffer of recent changes, so the next
+/// reply contains all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;

@@ -47,7 +47,9 @@ pub(crate) fn restore(
         let unknown_origin_id = !restore_id;
         line.epochs.begin(unknown_origin_id, Index(0));
     }
-    // The backup's epochs end at `saved_at`, so the new epoch starts there, not at the restore.
+    // The writes from here on form a new epoch, a stretch of the log with the id `restore_id`.
+    // Start it right after the backup's last index. If it started at the restore, the backup's last
+    // epoch would cover the indexes of the undone writes, and we would claim to still have them.
     let first_index_after_backup = Index(saved_at.0 + 1);
     line.epochs.begin(restore_id, first_index_after_backup);
     // The list of recently changed rows describes the state before the restore. Start an empty one

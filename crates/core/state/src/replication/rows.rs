@@ -199,11 +199,13 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion is identified by this datacenter's own log entry at `index`.
-    /// `has_unseen_deletion` can then check whether another datacenter has seen exactly that entry.
-    /// This is the case for local deletions. It is also the case after replicating from a cluster
-    /// that shares no history with ours, because we do not track that cluster's writes.
+    /// True if the deletion counts as a write of this datacenter, namely our log entry at `index`.
+    /// We can then check whether another datacenter has replicated exactly that entry.
     ///
-    /// False for all other replicated deletions, for which the exact write is not recorded.
+    /// This is the case for local deletions. It is also the case for deletions that were replicated
+    /// from an unrelated cluster, such as one that was set up separately, because we do not track
+    /// that cluster's writes.
+    ///
+    /// False for all other replicated deletions, for which the original write is not recorded.
     pub is_own: bool,
 }

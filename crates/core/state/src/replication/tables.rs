@@ -27,16 +27,19 @@ use crate::table::{Queue, Table};
 /// order to include the whole log.
 const END_OF_LOG: Index = Index(u64::MAX);
 
-/// The value of `RowVersion::branch` for a row that no datacenter has kept in a conflict. Keeping a
-/// row marks it with a random number instead, which later edits of the row inherit.
+/// The value of `RowVersion::branch` for an ordinary row. If a datacenter keeps its own content of
+/// a row and rejects a conflicting replicated write, it sets the field to a random number instead.
+/// That tells other datacenters that the row conflicts with theirs, and must not simply overwrite
+/// it.
 const NOT_DIVERGED: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
     /// The bookkeeping that lets other datacenters replicate the writes made in this one.
     pub(super) lines: Lines,
-    /// The lineage of the writes that this datacenter has replicated from other datacenters. It
-    /// tells whether an incoming row is new or has been seen before.
+    /// Version vectors that say how far this datacenter has replicated the writes of other
+    /// datacenters. An incoming row names the write that last changed it, so the vectors tell
+    /// whether that write is new or has been seen before.
     pub(super) learned: Lineage,
     /// For each row that was replicated from another datacenter, the version that it had there and
     /// the local index at which it was stored. A row with a higher modify index has since been
@@ -75,8 +78,8 @@ pub struct CopyTables {
     pub(super) reconciled_at: Index,
 }
 
-/// One `Line` for each family of rows. A line describes this datacenter's own log to others,
-/// whereas a `Lineage` says which writes of any datacenter have been seen.
+/// What other datacenters need in order to replicate this datacenter's writes, kept separately for
+/// ACL objects, configuration entries and KV keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -214,8 +217,9 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        // Tracking begins by giving the existing Raft log its first epoch. That happens for all
-        // kinds of rows together, so checking the keys is enough.
+        // Tracking of writes begins by giving the existing Raft log an id, which becomes the first
+        // element of `epochs`. That happens for all kinds of rows together, so checking the keys is
+        // enough.
         let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
         !epochs.is_empty()
     }
@@ -255,9 +259,9 @@ impl CopyTables {
             .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
-    /// True once this datacenter has replicated rows in `scope`, and has stored the lineage
-    /// that came with them. False if it has never replicated those rows, or only with an older
-    /// version of Tribune, which has no lineages.
+    /// True once this datacenter has replicated rows in `scope`, and has stored the source's
+    /// version vectors, which say which writes those rows include. False if it has never replicated
+    /// those rows, or only with an older version of Tribune, which has no version vectors.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
@@ -287,12 +291,12 @@ impl CopyTables {
         self.source_runs_recent_version(scope).then_some(stream)
     }
 
-    /// True if the source of the rows in `scope` is known to run a recent version of Tribune. There
-    /// are two signs of that:
+    /// True if the source of the rows in `scope` is known to run a version of Tribune that tracks
+    /// writes with version vectors. There are two signs of that:
     ///
     /// - An operator has promoted a new primary, which older versions cannot do. This says nothing
     ///   about KV keys, because their source need not be the primary.
-    /// - The source has sent a lineage, which older versions do not.
+    /// - The source has already sent us its version vectors.
     fn source_runs_recent_version(&self, scope: &CopyScope) -> bool {
         // A claim is the announcement that a datacenter has been promoted to primary.
         let was_any_promoted = self
@@ -326,8 +330,10 @@ impl CopyTables {
     /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
     /// changes uses them to detect that a client agent has seen writes that were later lost.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // The epochs of the keys are enough for the feed. Configuration entries begin a new epoch
-        // whenever keys do, and ACL objects are not streamed to agents.
+        // Each kind of row has its own list of epochs (stretches of the log between elections,
+        // restores and recoveries). The caller streams changes to client agents, and needs only the
+        // list for KV keys. Configuration entries begin a new epoch whenever keys do, and ACL
+        // objects are not streamed to agents.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
@@ -382,9 +388,9 @@ impl CopyTables {
                 let write = self.own_write(RowFamily::Entries, deletion.index);
                 !source.knows(&RowId::Entry(id.entry.clone()), write)
             } else {
-                // The deletion was replicated, and its write was not recorded. So the source is
-                // known to have seen it only if the source has seen every write that we have
-                // replicated.
+                // We learned of the intention's deletion through replication, and did not record
+                // which write caused it. So `source` is known to include the deletion only if it
+                // includes every write to configuration entries that we have replicated.
                 let replicated_writes = self.learned.within(&CopyScope::Entries);
                 !source.covers(&replicated_writes)
             }
@@ -394,8 +400,9 @@ impl CopyTables {
     /// True if this datacenter remembers that the token was revoked. It remembers up to 10,000
     /// global tokens. Replication asks this so that it does not bring a revoked token back.
     ///
-    /// Comparing lineages is not enough for that. For example, if the primary restores a
-    /// backup that stores no versions, a revoked token in that backup looks like a new write.
+    /// Checking whether we have already seen the write that created the token is not enough. For
+    /// example, if the primary restores a backup that does not record the origin of its rows, a
+    /// revoked token in that backup looks like a new write.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)
     }

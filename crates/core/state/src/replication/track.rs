@@ -73,7 +73,8 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Removes the records of a row that has just been deleted, whether locally or by replication.
+/// Removes the replication metadata of a row that has just been deleted, whether locally or by
+/// replication.
 fn forget_deleted_row(tables: &mut CopyTables, id: &RowId) {
     tables.versions.remove(id);
     // A conflict may still say that the row exists here but not in the source datacenter. The
@@ -83,8 +84,12 @@ fn forget_deleted_row(tables: &mut CopyTables, id: &RowId) {
     }
 }
 
-/// Creates the first epoch, which covers all writes so far, and starts the change logs, so that
-/// other datacenters can replicate from this one. Does nothing until all servers support that.
+/// Starts to track writes, so that other datacenters can replicate from this one. Does nothing
+/// until all servers support that.
+///
+/// Other datacenters identify a write by its index and by the id of its stretch of the log (its
+/// epoch). So this creates a first epoch for all writes so far. It also starts the lists of changed
+/// rows.
 fn begin_tracking(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -142,17 +147,18 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
         (RowId::Acl(AclKind::Token, _), Some(index)) => {
             tables.revoked.add(id.clone(), index);
         }
-        // Either the token exists, or the row is not a token and so was not listed anyway.
+        // A token that exists again must not stay in the list of revoked tokens. For a row that is
+        // not a token, this does nothing.
         _ => tables.revoked.remove(id),
     }
 }
 
-/// Records a local change of a row for replication. Call this after `note_revocation`, because a
-/// revoked token is logged differently.
+/// Records a local change of a row for replication. Call this after `note_revocation`, because the
+/// change log lists a revoked token even if another datacenter owns it.
 ///
-/// Returns true if the caller must wake the datacenters that replicate from this one. That is
-/// needed once per Raft entry for ACL objects, and once for configuration entries. A write to a KV
-/// key already wakes the queries that replicate it.
+/// Returns true if the caller must wake the datacenters that replicate from this one. That is the
+/// case for the first ACL object and the first configuration entry that a Raft entry changes. A
+/// write to a KV key already wakes the queries that replicate it.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();

@@ -82,11 +82,12 @@ pub struct OwnershipUpdate {
     pub streams: BTreeMap<CopyScope, StreamSettings>,
 }
 
-/// One part of a plan, which is a list of replicated changes that may be too large for one log
-/// entry.
+/// One part of a plan. A plan is the list of changes that replication has computed to bring the
+/// local rows up to date, and may be too large for one log entry.
 ///
 /// The first part is rejected if the local rows have changed since the index `revision`, at which
-/// the plan was computed. Each later part is accepted only directly after its predecessor.
+/// the plan was computed. Each later part is accepted only directly after its predecessor. If a
+/// plan stays unfinished, the next plan discards those of its changes that are still buffered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
@@ -103,17 +104,19 @@ pub struct PlanPart {
 /// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// Buffers this part's changes until a later part ends with `Apply` or `Finish`, so that the
-    /// replicated changes take effect together.
+    /// Buffers the replicated changes in this log entry until a later entry ends with `Apply` or
+    /// `Finish`, so that they all take effect together.
     Hold,
-    /// Applies this part's changes and the buffered ones, although more parts follow. This is used,
-    /// for example, when a plan is too large to be buffered as a whole.
+    /// Applies the replicated changes in this log entry and those buffered from earlier entries,
+    /// although more follow. This is used, for example, when there are too many changes to buffer
+    /// them all.
     ///
-    /// The local rows may then mix old and new data, so the stream's cursor is cleared. Unless a
-    /// `Finish` follows, this datacenter must fetch and compare all rows again.
+    /// The local rows may then mix old and new data, so this datacenter forgets how far replication
+    /// has got. Unless a `Finish` follows, it must fetch and compare all rows again.
     Apply,
-    /// Ends the plan: applies this part's changes and the buffered ones, and records how far
-    /// replication has then got.
+    /// Marks the last log entry of a list of replicated changes. Applies the changes in this entry
+    /// and those that earlier entries have buffered with `Hold`, and records how far replication
+    /// has then got.
     Finish(CopyProgress),
 }
 
@@ -250,10 +253,10 @@ fn remove_outdated_streams(
                 continue;
             }
             Some(_) => {}
-            // This datacenter becomes the owner of the rows. The lineage that it sends to others
-            // covers its own writes only up to `log.last`, the index of its newest recorded change.
-            // Advance that index, because local edits of replicated rows, such as a resolved
-            // conflict, may not have done so.
+            // This datacenter stops replicating the rows in `scope`, and becomes their owner. It
+            // tells other datacenters that its own writes reach up to the index `log.last`. Advance
+            // that index, because local edits of replicated rows, such as a resolved conflict, may
+            // not have done so.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -284,8 +287,9 @@ fn add_missing_streams(
     }
 }
 
-/// Stores one part of a plan of replicated changes. Returns false, and stores nothing, if the part
-/// is outdated or out of order.
+/// Stores one part of a list of replicated changes, which may span several log entries. Returns
+/// false, and stores nothing, if the part is out of order, or if the local rows have changed since
+/// the list was computed.
 fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     let PlanPart {
         scope,
@@ -345,9 +349,10 @@ fn apply_changes<'a>(
     let index = writer.index;
     let source_lineage = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
-        // While a plan is only partly applied, the rows match neither the old point in the source's
-        // log nor the new one, so clear the cursor. The last part carries the new one in
-        // `progress`.
+        // The cursor is the point in the other datacenter's log up to which we have replicated. One
+        // batch of replicated changes can span several of our log entries, and while it is only
+        // partly applied, our rows match no such point. So clear the cursor. The batch's last entry
+        // brings the new cursor in `progress`.
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -406,16 +411,17 @@ fn require_full_fetch(writer: &mut Writer<'_>, family: RowFamily) {
 /// True if this datacenter may mark its ACL tables as a replica of the primary's. Among other
 /// effects, that mark (`has_acl_copies`) disables ACL bootstrapping here.
 ///
-/// `source_lineage` is what the primary has seen. It is `None` before a plan's last part, and if
-/// the primary shares no history with this datacenter. In both cases the local tables are not a
-/// complete replica.
+/// `source_lineage` holds the primary's version vectors, which say which writes the primary has
+/// seen. It is `None` while more replicated changes are still to come, and if the primary is an
+/// unrelated cluster. In both cases the local tables are not a complete replica.
 fn may_mark_acl_as_copy(writer: &Writer<'_>, source_lineage: Option<&Lineage>) -> bool {
     let Some(source_lineage) = source_lineage else {
         return false;
     };
-    // Older versions of Tribune leave ACL tables that are marked as a replica but have an empty
-    // lineage. That state is read as "all ACL objects here came from the primary". Do not create it
-    // again, or objects that were created here would pass for replicas.
+    // Older versions of Tribune mark ACL tables as a replica without storing version vectors. We
+    // take that combination to mean that all ACL objects here came from the primary. So do not set
+    // the mark if the primary sent no vectors, or objects that were created here would pass for
+    // replicas.
     if source_lineage.is_empty() {
         // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
         return writer.tables.system.level < LEVEL_DELETIONS;
@@ -474,9 +480,10 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
         RowChange::Merge(row, version) => {
             put(writer, row);
-            // Record the current log entry as the row's last change. `version.changed` names a
-            // write from before the merge, and a datacenter that has seen that write would not
-            // recognise the merged content as new.
+            // This datacenter has computed `row` itself, for example by merging a local and a
+            // replicated row. So record the current log entry as the row's last change.
+            // `version.changed` names an earlier write, and a datacenter that has seen that write
+            // would not recognise the content as new.
             let changed = writer.tables.copies.own_write(row.id().family(), index);
             let merged = RowVersion {
                 changed,
@@ -590,21 +597,25 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     );
 }
 
-/// Decides how to record an intention that is deleted while storing another datacenter's
-/// configuration entries. Returns true to record the deletion as this datacenter's own write, and
-/// false to record it as a replicated one.
+/// Storing another datacenter's configuration entries can delete intentions. Each such deletion is
+/// recorded, so that a datacenter that has missed it does not bring the intention back.
 ///
-/// `has_unseen_deletion` uses the record, so that a datacenter that has missed the deletion does
-/// not bring the intention back.
+/// Returns true if the deletion must be recorded as this datacenter's own write, because we track
+/// no write of another datacenter that caused it. That is the case when we replicate from an
+/// unrelated cluster, and when an operator copies an entry here to resolve a conflict.
 fn deletions_count_as_own(writer: &Writer<'_>) -> bool {
     match writer.tables.copies.streams.get(&CopyScope::Entries) {
-        // If the source datacenter shares no history with us, we do not track its writes. The
-        // deletion of an intention then cannot be attributed to one of them, so it counts as ours.
+        // If we replicate from an unrelated cluster (`is_foreign`), we do not track its writes.
+        // When its changes delete an intention here, we record our own log entry as the deletion
+        // instead. We can then still check whether another datacenter has seen the deletion.
         Some(stream) => stream.is_foreign,
-        // This datacenter does not replicate configuration entries, so an operator must be settling
-        // a conflict by writing a secondary's entry here. Intentions that this write removes count
-        // as deleted by us. Older versions of Tribune count them as replicated, and all servers
-        // must agree, so this depends on the log format.
+        // This datacenter does not replicate configuration entries, so an operator must be copying
+        // a secondary's entry here to resolve a conflict. That is our own write, so record the
+        // intentions that it removes as deleted by us. We can then check exactly whether another
+        // datacenter has seen the deletion.
+        //
+        // Older versions of Tribune record these deletions as replicated. All servers must store
+        // the same record, so the result depends on the cluster's log format.
         None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
     }
 }

@@ -252,18 +252,23 @@ impl Store {
             mesh_changes,
         );
 
-        // Each time half of the journal has been overwritten, wake all subscribers and give them
-        // the current index. An idle one would otherwise fall out of the journal and fetch all rows
-        // again.
+        // The journal is a buffer of recent changes, which client agents subscribe to. Each time
+        // half of it has been overwritten, wake all subscribers and give them the current index. An
+        // idle one would otherwise fall out of the journal and fetch all rows again.
         //
-        // Journals differ between servers, so add this event only after the chain hash is computed.
+        // Journals differ between servers, so add this event only after computing the hash by which
+        // servers compare their states.
         if must_wake_subscribers {
             applied.events.push(Event::JournalTurned);
         }
     }
 
-    /// Tells the journal if `command` has erased old KV values or removed tombstones. Neither
-    /// changes a row. `kv_floor_before` is the value of `kv.floor` before the command.
+    /// Updates the journal, the buffer of recent changes that client agents follow, if `command`
+    /// has erased old KV values or removed tombstones. Such a command changes no row, so the
+    /// journal would otherwise miss it.
+    ///
+    /// `kv_floor_before` is the lowest index that a query for a KV prefix could report before the
+    /// command.
     fn note_erasures(
         &mut self,
         command: &Command,
@@ -321,7 +326,9 @@ impl Store {
         }
 
         let mut writer = Writer::new(&mut self.tables, index);
-        // A push may amend the authorship, under which the KV history then records its changes.
+        // The KV history records this entry's changes under `authorship`. A command may replace it.
+        // For example, the last step of a staged rollout of KV values credits whoever started the
+        // rollout.
         let mut authorship = Authorship::from(&entry.stamp);
         let mut run_entry =
             |writer: &mut Writer<'_>| run_command(writer, &entry.command, answers, &mut authorship);
@@ -501,9 +508,10 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let measures_running_time = ages.is_some();
     if measures_running_time {
-        // Once the cluster measures ages by its own running time, the KV history must not depend on
-        // the wall clock, which can jump. So make it find its oldest values by log index. The
-        // current command may have just begun that measuring, or restored a backup.
+        // Once the cluster measures the age of stored data by its own running time, the KV history
+        // must not depend on the wall clock, which can jump. So make it find its oldest values by
+        // log index. This is repeated for each log entry, because an entry may have started the
+        // running-time clock or restored a backup.
         tables.history.order_by_index();
     }
     if !tables.history.has_begun() {
@@ -515,8 +523,8 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
 
     let index_and_time = (*index, tables.system.stamp_ms);
     // The KV history says if a key was deleted because its session ended. Older versions of Tribune
-    // do not, and all servers must store the same history, so this waits for the log format
-    // `LEVEL_LOCKS` (`has_lock_rule`).
+    // do not record that reason, and all servers must store the same history. So record it only
+    // once the cluster's log format has reached `LEVEL_LOCKS` (`has_lock_rule`).
     let may_end_session = matches!(
         command,
         Command::Session(_) | Command::Catalog(_) | Command::Txn(_)
