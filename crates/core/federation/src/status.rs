@@ -81,9 +81,10 @@ impl FederationStatus {
         }
 
         let mut scopes: Vec<_> = context.owned_scopes().collect();
-        // `owned_scopes` includes configuration entries only if the mesh is on, but the primary can
-        // store entries while it is off. List them then too, so that a datacenter without the mesh
-        // reports an obstacle to becoming the primary.
+        // `scopes` lists the kinds of data that this datacenter uses. Before another datacenter is
+        // promoted to primary, it reads this list, and reports an obstacle if it has one of those
+        // features turned off. `owned_scopes` omits configuration entries while the mesh is off,
+        // but the primary can store entries even then, so add them here.
         if context.is_primary() && context.view.entries().count() > 0 {
             scopes.push(CopyScope::Entries);
         }
@@ -154,8 +155,10 @@ pub(crate) fn related_peers<'a>(
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
-        // Ignore the claim if the peer itself regards a different datacenter as the primary. An
-        // operator has then moved the primary again, by editing `primary_datacenter`.
+        // The peer has passed on an announcement (`claim`) that some datacenter was promoted to
+        // primary. Ignore it if the peer itself regards a different datacenter as the primary. An
+        // operator has then chosen another primary since that promotion, by editing
+        // `primary_datacenter`.
         if claim.primary != status.primary || !supersedes(context, claim) {
             return None;
         }
@@ -199,8 +202,10 @@ pub(crate) fn rank(claim: &Claim) -> (u64, &str) {
     (claim.term, &claim.primary)
 }
 
-/// Returns true if `claim` contains the hash of our replication token, or of a stored token with
-/// `acl:write` other than the anonymous token. If ACLs are disabled, no proof is needed.
+/// Returns true if `claim`, a datacenter's announcement that it is the new primary, proves that its
+/// author knows the secret of a privileged ACL token. The proof is a hash of our replication token,
+/// or of a stored token with `acl:write` other than the anonymous token. Also returns true if ACLs
+/// are disabled.
 fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
     if !context.settings.has_acl || has_proof(claim, context.settings.replication_token.expose()) {
         return true;
@@ -252,7 +257,9 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     claim
 }
 
-/// Adds hashes of ACL token secrets to `claim`, to show that it is not forged.
+/// Adds hashes of ACL token secrets to `claim`, our announcement to the other datacenters that we
+/// are the new primary. A receiver computes the same hashes from the secrets that it knows. A match
+/// shows that we know a privileged secret, and so that the announcement is not forged.
 ///
 /// A receiver accepts the hash of its own replication token, which may have only `acl:read`, or of
 /// a token with `acl:write` (see `proves_a_secret`). We do not know the receivers' replication
@@ -272,8 +279,7 @@ fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     // datacenters most likely replicate with: those with the templated policy
     // `tribune/replication`. The key is negated because `false` sorts first.
     candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
-    // This is the configured replication token or, without one, the token that the accepted claim
-    // names.
+    // This is the ACL token with which this datacenter replicates from other datacenters.
     let own_token = context.token();
     let candidate_secrets = candidates.into_iter().map(secret_of);
     let secrets = std::iter::once(own_token.expose())

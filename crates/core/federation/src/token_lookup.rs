@@ -70,9 +70,11 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Done;
     }
 
-    // The token must not be stored before replication has reached its last change, or its policies
-    // may be missing. That can be checked only with a cursor from the epoch of the primary's
-    // answer.
+    // Do not store the token before ACL replication has reached the token's last change, or its
+    // policies may be missing. `cursor` is the position in the primary's log that replication has
+    // reached. Positions can be compared only within one epoch, which lasts until the primary's
+    // next election, restore or recovery. So wait until `cursor` is in the same epoch as the
+    // primary's answer.
     let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
@@ -80,15 +82,19 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     else {
         return Lookup::Wait;
     };
-    // A change of the token from another epoch precedes the current one, so the cursor is past it.
+    // Wait if replication, which has reached `cursor` in the primary's log, has yet to reach the
+    // token's last change. `cursor` is in the primary's current epoch (the part of its log since
+    // the last election, restore or recovery). A change in any other epoch is therefore older, and
+    // already replicated.
     let changed_at = token.version.changed;
     let is_replication_behind = changed_at.epoch == cursor.epoch && changed_at.index > cursor.index;
     if is_replication_behind {
         return Lookup::Wait;
     }
 
-    // Replication is not late. So if it covers all tokens, it has skipped or removed this one, for
-    // example after a revocation just after the primary answered. Do not bring the token back.
+    // Replication has passed the token's last change, and yet we do not have the token. If we
+    // replicate all tokens, then replication has skipped or removed this one, for example because
+    // it was revoked just after we looked it up in the primary. Do not bring the token back.
     let replicates_all_tokens = !stream.settings.lacks_tokens;
     if replicates_all_tokens {
         return Lookup::Done;

@@ -20,15 +20,17 @@ use tribune_state::replication::{
     VersionedRow,
 };
 
-/// The `branch` of a row version for which no datacenter has rejected a conflicting write.
+/// When a datacenter rejects a conflicting write and keeps its own row, it marks that row with a
+/// random number in the field `branch`. This value means that a row has no such mark.
 const NO_BRANCH: u64 = 0;
 
 /// How the source datacenter relates to the rows that we already have. This decides whether its
 /// writes may overwrite our rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The normal case: the source appears to be the right cluster, so its new writes may overwrite
-    /// our rows. We assume this in three situations:
+    /// The normal case: the datacenter that we replicate from appears to be the cluster that our
+    /// rows came from, or to share their origin. So its new writes may overwrite our rows. We
+    /// assume this in three situations:
     ///
     /// - It shares some history with us. For example, we have replicated from it before, or both of
     ///   us have replicated from the same former primary.
@@ -103,18 +105,23 @@ pub(crate) struct Comparison<'a> {
     /// The intentions that the source datacenter has deleted, except for deletions that this
     /// datacenter has already replicated.
     pub deleted_intentions: SortedSet<&'a IntentionId>,
-    /// True if the source datacenter has sent only the rows that changed since our last request.
-    /// Our rows were in sync after that request unless they have a conflict, so a change to any
-    /// other row needs no further checks.
+    /// True if the source datacenter has sent only the rows that changed since our last request. A
+    /// local row without a recorded conflict matched the source's row after that request. So we can
+    /// apply the source's change to it without checking whether that would undo a local edit.
     pub is_incremental: bool,
 }
 
 impl Comparison<'_> {
-    /// Decides what to do with a local row that differs from the row in the source datacenter.
+    /// Decides what to do with a local row that differs from the row in the source datacenter, from
+    /// which we replicate. There are four verdicts:
     ///
-    /// An ordinary change is simply followed. Otherwise a `for_` function judges the row as a
-    /// whole, and a `prune_` function removes single deleted intentions from the winning entry.
-    /// These are the main cases, for a related source and a local row without an open conflict:
+    /// - `Follow`: overwrite or delete our row, to match the source.
+    /// - `Overrule`: do the same, but save our old row for an operator to review.
+    /// - `Keep`: leave our row as it is, and record a conflict.
+    /// - `Merge`: combine the intentions of both versions of a `service-intentions` entry.
+    ///
+    /// These are the main cases, if the two datacenters share a history and the row has no
+    /// unresolved conflict:
     ///
     /// | The source's row                         | ACL row  | Intentions | Other row |
     /// |------------------------------------------|----------|------------|-----------|
@@ -220,15 +227,17 @@ impl Comparison<'_> {
         self.prune_deletions_of_both_sides(pair, theirs, verdict, applies_local_deletions)
     }
 
-    /// Accepts `source_row`, which the source datacenter holds although it has seen our version,
-    /// and decides whether our version needs a backup.
+    /// Handles a row for which the source datacenter has already received our version, but holds a
+    /// different one, `source_row`. We take `source_row` in any case. This decides whether to also
+    /// save our old version for an operator to review.
     fn for_superseding_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
         if self.is_new(pair.id, source_row) {
             // The source has seen our version and then written a new one, so we lose nothing.
             return Verdict::Follow;
         }
-        // The source has written nothing new, so it rejected our version in a conflict. Take the
-        // source's version, so that both datacenters agree, and save ours for the operator.
+        // The source datacenter has received our version of the row, but still holds a version that
+        // we already knew. So it must have rejected ours in a conflict. Take the source's version,
+        // so that both datacenters agree, and save ours for the operator.
         Verdict::Overrule
     }
 
@@ -259,8 +268,10 @@ impl Comparison<'_> {
                     &intention_id(source_entry, caller, peer),
                 )
         };
-        // Both removals leave `deny` intentions in place, because dropping one could grant access.
-        // They also leave an intention that the deleting datacenter has since created again.
+        // Remove from `chosen_entry` the intentions that the source datacenter has deleted, and
+        // then those that were deleted here. Both steps keep `deny` intentions, because dropping
+        // one could grant access. They also keep an intention that was created again after its
+        // deletion.
         let remaining = chosen_entry
             .and_then(|entry| self.without_source_deletions(entry, Some(source_entry)))
             .and_then(|entry| merge::without_deleted(&entry, copy_entry, &was_deleted_here));
@@ -294,8 +305,9 @@ impl Comparison<'_> {
             return Verdict::Merge(merge_intentions(pair, source_entry, is_trusted));
         }
 
-        // This kind of row cannot be merged, so one side must win. A row from an unrelated cluster
-        // or snapshot may be of any age, so it loses.
+        // Only intentions can be merged, so for any other row one side must win. `is_trusted` is
+        // false if the source datacenter's row comes from a cluster or a restored backup that
+        // shares no history with us. That row may be older than ours, so keep ours.
         if !is_trusted {
             return Verdict::Keep;
         }
@@ -326,13 +338,14 @@ impl Comparison<'_> {
             return Verdict::Follow;
         }
 
-        // If we have seen this deletion before, our row has survived it once already, for example
-        // because the deletion conflicted with an edit.
+        // The source datacenter can report the same deletion more than once, so check whether this
+        // is the first time that we receive it.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // Delete an ACL row even if we have received this deletion before, because it may be
-            // meant to revoke access. If we have, and the row still exists, somebody may have kept
-            // it on purpose, for example in a third datacenter. `Overrule` then saves a backup.
+            // The source datacenter's deletion of an ACL row may be meant to revoke access, so
+            // delete our row too. If we have received this deletion before and the row still
+            // exists, somebody may have kept it on purpose. In that case, `Overrule` also saves the
+            // row for an operator to review.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -340,10 +353,10 @@ impl Comparison<'_> {
             };
         }
 
-        // If we have received the deletion of this row before, we normally keep the row. The
-        // exception is a `service-intentions` entry that the source once had. Treat its deletion
-        // like a new one, because an `allow` intention left in the entry could grant access that
-        // was revoked.
+        // The source datacenter has deleted this row without seeing our version. Resolve that
+        // conflict when the deletion first arrives, and keep the row if the same deletion arrives
+        // again. But always resolve it for a `service-intentions` entry that the source once had,
+        // because an `allow` intention left in the entry could grant access that was revoked.
         let is_intentions_entry_known_to_source =
             intentions_entry(pair.copy).is_some() && self.source_has_seen_creation(pair);
         if is_new_deletion || is_intentions_entry_known_to_source {
@@ -355,9 +368,9 @@ impl Comparison<'_> {
     /// Decides whether to delete a local row that the source datacenter neither has nor reports as
     /// deleted.
     ///
-    /// Unlike in `for_deleted_row`, a deletion can only be inferred: if the source has seen writes
-    /// to the row, it once had the row. Where that inference overrides a conflict or an unseen ACL
-    /// edit, our version is backed up.
+    /// If the source has received writes to the row, we infer that it once had the row and has
+    /// deleted it. That inference could discard a version that somebody still wants, so in doubtful
+    /// cases the verdict is `Overrule`, which saves our row for an operator to review.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
             // The source datacenter once had our version of the row, so it must have deleted it. If
@@ -391,8 +404,9 @@ impl Comparison<'_> {
     /// Most rows are kept or deleted as a whole, but a `service-intentions` entry is decided for
     /// each intention.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // If a conflict was already reported, assume that the operator deleted the row to resolve
-        // it. A `Foreign` source, however, may lack the row by accident.
+        // If a conflict was already reported, assume that the operator deleted the row in the
+        // source datacenter to resolve it. Do not assume that if the source is `Foreign`, which
+        // means that it has lost its data or is a different cluster than before.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -447,8 +461,10 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // `seen_by_source` also lists writes that the source received and rejected. So if the
-        // source may have rejected one of ours, assume that it has not applied our deletion.
+        // `seen_by_source` lists the writes that the source datacenter has received, including
+        // those that it rejected in a conflict. If it may have rejected one of our writes to this
+        // entry, the list cannot show that it has applied our deletion of `intention`. In that
+        // case, assume that it has not.
         if may_have_rejected_our_write(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {
@@ -488,11 +504,14 @@ impl Comparison<'_> {
     }
 }
 
-/// Merges a `service-intentions` entry that both datacenters may have changed. To be safe, an
-/// intention of the source is taken only if it allows less traffic than ours (`with_denies`).
+/// Merges a `service-intentions` entry that both we and the source datacenter may have changed. To
+/// be safe, an intention of the source is normally taken only if it allows less traffic than ours
+/// (`with_denies`).
 ///
-/// Once a conflict is reported, edits from a trusted source count as the operator's decision. They
-/// are replayed on our entry even if they allow more traffic (`with_changes`).
+/// Once a conflict has been reported to the operator, we assume that a further edit in the source
+/// is the operator's way of resolving it. That edit is replayed on our entry even if it allows more
+/// traffic (`with_changes`). This requires `is_trusted`, which is false if the edit comes from an
+/// unrelated cluster or backup and so may be old.
 fn merge_intentions(
     pair: &RowPair<'_>,
     source_entry: &EntryRow,
@@ -564,10 +583,11 @@ fn has_same_permissions(row: &AclRow, other: &AclRow) -> bool {
 }
 
 /// Returns true if the source datacenter may have received our writes to this row, but kept its own
-/// conflicting row, `source_row`. Its record of seen writes cannot show this.
+/// conflicting row, `source_row`.
 ///
-/// A datacenter that rejects a write therefore marks its own row with a random `branch` number,
-/// which later versions inherit. This looks for a mark that our row, `copy`, does not have.
+/// A datacenter that rejects a write marks its own row with a random `branch` number, which later
+/// versions inherit. If `source_row` has a mark that our row, `copy`, lacks, then the source's row
+/// has won a conflict, and the losing write may have been ours.
 fn may_have_rejected_our_write(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
     let has_branched = source_branch != NO_BRANCH;

@@ -96,8 +96,9 @@ impl Broadcasts {
         let liveness_count = self.subjects.len();
         let other_count = self.queue.len() - liveness_count;
         if other_count >= OTHERS_MAX {
-            // Drop the intent, event or query that would be sent last. `OldLiveness` messages sort
-            // after it, but do not count towards this limit.
+            // The queue holds too many intents, events and queries, so drop the one that would be
+            // sent last. The very end of the queue holds low-priority alive messages
+            // (`OldLiveness`). Skip those, because `OTHERS_MAX` does not count them.
             let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);

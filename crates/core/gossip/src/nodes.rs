@@ -37,8 +37,8 @@ pub(crate) struct Nodes {
     next_probe: usize,
     /// The nodes that are probed out of turn, because their liveness is in question.
     urgent: VecDeque<NodeName>,
-    /// True if the previous probe was made out of turn. The next one then follows the regular
-    /// order.
+    /// True if the previous probe went to a suspected node from `urgent`. The next probe then takes
+    /// its node from `order`, so that suspicions cannot keep the other nodes from being probed.
     was_urgent: bool,
     /// The position in `order` of the node that was last considered for gossip.
     gossip_position: usize,

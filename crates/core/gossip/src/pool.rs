@@ -250,11 +250,14 @@ impl Pool {
         self.state.now = self.state.now.max(now.saturating_sub(self.clock_offset));
     }
 
-    /// Holds the pool's clock back by one more probe timeout after a pause, so that replies waiting
-    /// in the socket are read before the overdue timer fires. This happens only once per timer, or
-    /// a constantly overloaded machine would never detect a failure.
+    /// Call this after the process was paused, for example on an overloaded machine. It delays the
+    /// next timer by one probe timeout, so that replies waiting in the socket are read before that
+    /// timer fires. Each timer is delayed only once, or a constantly overloaded machine would never
+    /// detect a failure.
     fn postpone_overdue_timer(&mut self) {
-        // Both deadlines are in the pool's own time, so a change of `clock_offset` moves neither.
+        // `postponed_deadline` is the due time of the last timer that was postponed. Postponing
+        // sets the clock back and leaves the due time unchanged, so this comparison keeps a timer
+        // from being postponed twice.
         let deadline = self.state.timers.next().unwrap_or_default();
         if deadline > self.postponed_deadline {
             self.clock_offset += self.state.timing.probe_timeout;

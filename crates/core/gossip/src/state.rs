@@ -177,11 +177,12 @@ impl Local {
 /// it fails.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The gossip tags with which this node rejoins. They do not mark it as a server, so that
-    /// Consul's agents do not start using it again.
+    /// The gossip tags that this node announces when it stops pretending to have failed. They do
+    /// not mark it as a server, because the purpose of the pretense is that Consul's agents stop
+    /// using it.
     pub tags: Tags,
-    /// How many more dead messages this node will send about itself before it announces that it is
-    /// alive again. It sends several because UDP packets can be lost.
+    /// How many more dead messages this node will send about itself, to make Consul's agents stop
+    /// using it as a server. It sends several because UDP packets can be lost.
     pub reports_left: u8,
 }
 

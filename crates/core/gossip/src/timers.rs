@@ -35,9 +35,10 @@ pub(crate) enum Timer {
     /// A node leaves the pool in stages, such as broadcasting its intent to leave. This timer fires
     /// when the time limit of the current stage is reached.
     Leave,
-    /// Consul's agents stop using a server only when it fails. So a server that wants them to stop
-    /// sends a few dead messages about itself, and then rejoins with tags that do not mark it as a
-    /// server. This timer fires when the next of those messages must be sent.
+    /// During a migration back to Consul, a server must make Consul's agents stop using it, which
+    /// they do only when it fails. So it sends a dead message about itself, several times in case
+    /// packets are lost, and then rejoins with tags that do not mark it as a server. This timer
+    /// fires when the next of those messages is due.
     Absence,
 }
 

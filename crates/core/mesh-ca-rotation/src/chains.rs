@@ -20,9 +20,10 @@ pub const INTERMEDIATE_NAME_START: &str = "sec-";
 /// The maximum number of cross-signed roots in a chain. The `webpki` library follows at most six
 /// certificates above a leaf, and a secondary datacenter's intermediate takes one of those places.
 pub const CROSS_SIGNATURES_MAX: usize = 5;
-/// When a root from a promotion is replaced, the chain keeps only the certificate in which that
-/// root signs its replacement. A longer chain would lead through the former intermediate, which may
-/// not sign CAs, and so fail verification.
+/// The maximum number of cross-signed roots in a certificate chain, if the root being replaced was
+/// created when a secondary datacenter became the primary. That root links to older roots only
+/// through the intermediate certificate that the datacenter had as a secondary. The intermediate
+/// may not have further CAs below it, so a longer chain would fail verification.
 const CROSS_SIGNATURES_AFTER_PROMOTION: usize = 1;
 
 /// A rotation would leave these datacenters unable to verify new certificates.
@@ -54,8 +55,9 @@ pub fn plan_rotation(
     let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // Drop the oldest cross-signatures whose signing roots are no longer trusted. The first is
-    // always needed, because it was signed by the root that has been active until now.
+    // Drop the oldest cross-signatures, at the end of `chain`, if the roots that signed them are
+    // not trusted anymore. Always keep the newest, because it was signed by the root that is being
+    // replaced.
     let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
     while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
@@ -71,9 +73,10 @@ pub fn plan_rotation(
     };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    // A datacenter that knows only one of the oldest roots could not verify a shortened chain. This
-    // matters only in the primary, because a secondary's roots serve only its own agents'
-    // certificates, which no other datacenter verifies.
+    // If the length limit has cut the links to the oldest roots from `chain`, a datacenter that
+    // knows only those roots could not verify our new certificates. Refuse the rotation in that
+    // case. Only the primary checks this, because no other datacenter verifies certificates against
+    // a secondary's own roots.
     if is_cut_short && context.owns_mesh_roots() {
         let lagging = lagging_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
@@ -106,18 +109,24 @@ fn lagging_datacenters(
 
 /// Checks that a secondary datacenter can safely rotate its CA key. The new key needs a new
 /// intermediate certificate from the primary's active root, and all other datacenters must be able
-/// to verify it. They can if they have that root, or if it is an ordinary, cross-signed root.
+/// to verify it.
+///
+/// A datacenter that lacks that root normally relies on a cross-signature from an older root. But a
+/// root that was created when a secondary became the primary has no cross-signature that is valid
+/// for intermediates.
 ///
 /// # Errors
-/// Fails if the primary's active root may be from a promotion, and another datacenter has yet to
-/// confirm receiving it.
+/// Fails if the primary's active root may have been created in that way, and another datacenter has
+/// yet to confirm receiving it.
 pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
     let stored_trust = context.view.trust();
-    // Only the certificate shows whether the primary's active root is from a promotion, and the
-    // report gives just its id. So if we have not stored the certificate, assume that it is.
+    // If the primary's active root was created when that datacenter was promoted from secondary,
+    // only datacenters that have the root can verify our new intermediate certificate. We need the
+    // root's certificate to tell, but the primary has reported only the id. So assume the worst if
+    // we have not stored the certificate.
     let primary_root = stored_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
@@ -213,8 +222,10 @@ pub fn chain_for_intermediate(
     let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    // A root from a promotion links to older roots only through a former intermediate. That
-    // certificate may not sign CAs such as `signer`, so the links would be useless.
+    // `primary_trust.chain` holds the certificates that link the primary's active root to older
+    // roots. Leave them out if that root was created when the primary was promoted from secondary.
+    // They then lead through the intermediate certificate that it had as a secondary, which may not
+    // have a CA such as `signer` below it.
     if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }

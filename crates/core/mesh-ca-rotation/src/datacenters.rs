@@ -107,8 +107,9 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     datacenters
 }
 
-/// The state of the leader's task that adds each datacenter of the WAN pool to the CA's ledger. It
-/// lives only in memory, and starts empty after an election.
+/// The state of the leader's task that adds each datacenter of the WAN pool to the CA's ledger, the
+/// replicated record of which root each datacenter has received. The task's state lives only in
+/// memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
     /// The datacenters that this leader has seen in the CA's ledger. If one of them is missing from

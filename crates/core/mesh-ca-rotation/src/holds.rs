@@ -19,19 +19,23 @@ use tribune_state::mesh_ca::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The longest time between two subtractions from a root's hold, its remaining time of trust. A new
-/// leader starts measuring afresh, so an election extends a hold by at most this much.
+/// A CA root must stay trusted until the certificates that it has signed have expired. The leader
+/// counts that time down, and this is the longest that it waits before it writes the remaining time
+/// to the log. A new leader resumes from the last written value, so an election extends the trust
+/// by at most this much.
 const STEP_MS_MAX: u64 = 3_600_000;
 /// Once a CA root must stay trusted for only this much longer, the leader waits out the remaining
 /// time and sets it to zero. Until then, the leader subtracts only a fraction of the remaining time
 /// in each update, which would never reach zero.
 const LAST_STEP_MS: u64 = 3000;
 
-/// Before a server signs a certificate, the root's hold must be at least 1.5 certificate lifetimes,
-/// here expressed in halves. The leader may subtract a third just after the signing (see
-/// `STEP_DIVISOR`), which still leaves 1.5 - 0.5 = 1 lifetime.
+/// Before a server signs a certificate, the CA root must be set to stay trusted for at least this
+/// many half lifetimes of the certificate, so for 1.5 lifetimes. The leader counts that time down
+/// in steps of up to a third (see `STEP_DIVISOR`). Even if a step comes just after the signing, one
+/// whole lifetime is left.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
-/// The leader lowers a root's hold by at most `1 / STEP_DIVISOR` of it per write, until only a few
+/// The leader counts down the time for which a CA root must stay trusted, with one Raft write for
+/// each step. A step subtracts at most the remaining time divided by this number, until only a few
 /// seconds are left.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
@@ -99,9 +103,10 @@ impl Countdown {
             }
         }
 
-        // Drop the timer of a CA root's hold that has changed since the timer started. The new hold
-        // counts from the moment of the change, so subtracting time from before that would end the
-        // trust in the root too early.
+        // `holds_ms` says how much longer each CA root must stay trusted, and each timer measures
+        // the elapsed time that the leader will subtract from one of those values. Drop a timer if
+        // its value has changed since the timer started. Otherwise, time from before the change
+        // would be subtracted, and the trust in the root would end too early.
         self.timers
             .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
@@ -134,9 +139,10 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Subtracts elapsed time from `hold_ms`, the time for which a CA root must still be trusted,
-    /// and returns the result. Time is subtracted in portions, so this returns `None` until a whole
-    /// portion has passed since the first call with this `hold_ms`.
+    /// Counts down `hold_ms`, the time for which a CA root must still be trusted, and returns the
+    /// new value. Each new value takes a Raft write, so the countdown moves in steps, normally a
+    /// third of `hold_ms` and at most `STEP_MS_MAX`. Returns `None` until the time of one step has
+    /// passed since the first call with this `hold_ms`.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let new_timer = StepTimer {
             hold_ms,

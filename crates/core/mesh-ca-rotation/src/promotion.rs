@@ -56,9 +56,9 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
             cross_signed: String::new(),
         });
     };
-    // `signer` is our intermediate, or else our own old root that the mesh no longer trusts. In
-    // both cases the new root gets its subject name and key, so that peers which accept `signer`
-    // can verify the new leaf certificates.
+    // `signer` is the CA certificate with which this datacenter has signed so far, normally an
+    // intermediate from the former primary. Give the new root the same subject name and key, so
+    // that peers which accept `signer` can also verify the new leaf certificates.
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,

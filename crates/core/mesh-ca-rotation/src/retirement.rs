@@ -97,7 +97,8 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .collect_set();
     if context.owns_mesh_roots() {
         // The primary also uses its roots for service certificates, so keep the roots that those
-        // need. It checks itself here, so its own report is also the primary's report.
+        // need. `is_needed` takes the root usage of the datacenter in question and that of the
+        // primary. Here, both are this datacenter.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }

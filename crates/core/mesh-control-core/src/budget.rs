@@ -16,8 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The spare pool, which lets proxies reconnect when the memory budget is used up, has the size of
 /// the budget divided by this number.
 const SPARE_DIVISOR: usize = 10;
-/// One proxy or connection may take at most `budget / SPARE_SHARE_DIVISOR` bytes from the spare
-/// pool.
+/// When the agent's memory budget for proxies is used up, a small reserve (the spare pool) still
+/// lets them reconnect. One proxy or connection may take at most the budget divided by this number
+/// from that reserve.
 const SPARE_SHARE_DIVISOR: usize = 256;
 const BYTES_PER_MIB: usize = 1024 * 1024;
 
@@ -106,8 +107,8 @@ impl Budget {
 
 impl Reservation {
     /// Changes the size of this memory reservation. Shrinking always succeeds. Growth comes from
-    /// the regular budget if possible. Proxies and connections can get a little more from the spare
-    /// pool.
+    /// the agent's memory budget if possible. Otherwise, it may come from the spare pool, a small
+    /// reserve that lets proxies reconnect. Proxyless xDS clients may not use that reserve.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
@@ -152,8 +153,8 @@ impl Reservation {
         has_room
     }
 
-    /// Sets how many bytes this reservation takes from the regular memory budget, including its
-    /// headroom. Fails if the budget has no room.
+    /// Sets how many bytes this reservation takes from the agent's memory budget, without using the
+    /// spare pool (a small reserve on top of the budget). Fails if the budget has no room.
     fn resize_main_part(&mut self, new_bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
         let growth_bytes = new_bytes.saturating_sub(self.bytes);
@@ -198,9 +199,9 @@ impl Reservation {
         // another thread could briefly see this reservation's memory as free, and take it.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
-        // Leave `peak_bytes` unchanged. When memory is scarce, a reservation may grow to twice its
-        // `peak_bytes`, and a size that was granted without checking the budget must not raise that
-        // limit.
+        // This function grants `bytes` even beyond the memory budget, so do not record that size in
+        // `peak_bytes`. When memory is scarce, `peak_bytes` determines how far the reservation may
+        // still grow, and exceeding the budget must not raise that limit.
         self.bytes = bytes;
         let used_after = used_before + bytes - old_bytes;
         used_after <= bytes_max.saturating_add(bytes_max / 4)

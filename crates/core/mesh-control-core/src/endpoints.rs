@@ -43,8 +43,9 @@ impl Endpoints {
         only_passing: bool,
     ) -> Endpoints {
         let mut rows = health_rows(endpoints);
-        // This stays `None` if no endpoint is a gateway, or if the instances behind the gateways
-        // are not fully known. Those instances then do not affect the rank.
+        // The health of the service instances behind the gateways, which affects this destination's
+        // place in the failover order. It stays `None` if no endpoint is a gateway, or if those
+        // instances are not fully known.
         let mut behind_gateways = None;
         if let Some(ServiceBehindProxies {
             for_sidecars,

@@ -71,11 +71,11 @@ impl Planner<'_> {
         self.compute(proxy, &may_use)
     }
 
-    /// Computes only the inbound part of a proxy's plan, which carries its intentions. This does
-    /// not read the configuration entries of the proxy's upstreams.
+    /// Computes only the inbound part of a proxy's plan, which carries its intentions. The agent
+    /// uses this when it lacks the memory for the complete plan, because it does not read the
+    /// configuration entries of the proxy's upstreams.
     ///
-    /// This is for a proxy that still has its permissions. For one that has lost them, see
-    /// `of_callers`.
+    /// For a proxy whose ACL token has been revoked, use `of_callers` instead.
     pub fn without_upstreams(
         &mut self,
         proxy: &Registration,
@@ -101,8 +101,9 @@ impl Planner<'_> {
         services: &[String],
         permissions: &Permissions,
     ) -> Option<Planned> {
-        // An ingress gateway has no intentions, so its plan is empty. The plan must still be marked
-        // as partial, or the gateway would replace its whole configuration with the empty one.
+        // This function returns only an update of the proxy's intentions. An ingress gateway has
+        // none, so its update is empty. The update must still be marked as partial, or the gateway
+        // would replace its whole configuration with the empty plan.
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
                 is_partial: true,
@@ -153,8 +154,9 @@ impl Planner<'_> {
             destinations,
         })?;
         let rows = [gateway_entry, related].concat();
-        // All subscriptions have started, so it is now safe to return for missing data. The `else`
-        // only rules out the readings of other topics.
+        // Return if the default ACL policy has not arrived yet. This check comes last, because an
+        // earlier return would have kept the subscriptions above from starting. `default_policy`
+        // never holds another variant of `Reading`.
         let Reading::DefaultPolicy { allows } = default_policy? else {
             return None;
         };

@@ -77,8 +77,9 @@ struct Member {
     /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
     was_outdated: bool,
     /// For each ACL token's digest, when the proxy's last connection with that token ended. The
-    /// proxy may normally reconnect with the token for at least `ABSENCE_S_MAX` after that, even if
-    /// the token is revoked.
+    /// agent uses this to decide when to forget the token. Until then, a running proxy may
+    /// reconnect with the token even if it is revoked, so that the proxy still learns of changed
+    /// intentions.
     token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -449,11 +450,13 @@ impl Roster {
         }
     }
 
-    /// Forgets old refusals, and the disconnected proxies that are not expected to come back. After
-    /// the short grace period for reconnecting, a proxy is forgotten in two cases:
+    /// Forgets the old records of refused proxy connections, and the disconnected proxies that are
+    /// not expected to come back. After the short grace period for reconnecting, a proxy is
+    /// forgotten in two cases:
     ///
-    /// - The agent remembers no token with which the proxy obtained a certificate.
-    /// - The proxy is deregistered, and has been away for `ABSENCE_S_MAX`.
+    /// - It has no valid certificate, and so cannot be serving calls. The agent knows this because
+    ///   it remembers a proxy's ACL tokens until the certificates obtained with them have expired.
+    /// - It is deregistered, and has been away for `ABSENCE_S_MAX`.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);

@@ -57,8 +57,10 @@ impl FailoverRank {
                 own_rank
             }
         });
-        // The destination gets the best (lowest) rank among its usable endpoints. Without any, it
-        // keeps the default rank, because the proxy skips such a destination by itself.
+        // The rank says how far the destination moves back in the failover order, and the best
+        // (lowest) rank among its usable endpoints counts. A destination without usable endpoints
+        // does not need to move, because the proxy skips it anyway. So it gets the default,
+        // `Normal`.
         ranks.min().unwrap_or_default()
     }
 

@@ -182,9 +182,9 @@ impl Subscriptions {
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // Skip the denial that results from revoking the proxy's ACL token. The revocation is
-            // reported separately, and the agent keeps the proxy's intentions up to date with its
-            // own token.
+            // When the proxy's ACL token is revoked, the query for that token's permissions is
+            // denied. Do not return that denial as an error, because the revocation is reported
+            // separately.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {

@@ -59,8 +59,9 @@ pub struct ProxyUpdater {
     is_token_withdrawn: bool,
     /// True once `Update::Revoked` was sent, until the proxy's token is accepted again.
     has_announced_revocation: bool,
-    /// True once `Update::Unregistered` was sent. That is needed only while there is no plan,
-    /// because a plan itself tells a deregistered proxy to drain.
+    /// True once `Update::Unregistered` has told the proxy that it was deregistered. The agent
+    /// sends that message only while it has no configuration (plan) for the proxy. Otherwise, it
+    /// sends the configuration with a flag that tells the proxy to drain.
     has_announced_deregistration: bool,
     status: UpdaterStatus,
     /// `Some` from when the proxy's complete plan did not fit into the agent's memory budget, until
@@ -80,8 +81,9 @@ struct Shortage {
 enum ShortagePhase {
     /// Only intentions and certificates, until `retry_at_s`.
     CutDown { retry_at_s: u64 },
-    /// The agent is trying again to compute the proxy's complete plan. The memory shortage counts
-    /// as over once the cluster data for that plan has arrived.
+    /// The proxy's complete plan did not fit into the memory budget earlier, and the agent is
+    /// trying again to compute it. This phase lasts while the agent waits for the cluster data that
+    /// the plan needs.
     Retrying,
 }
 
@@ -263,8 +265,9 @@ impl ProxyUpdater {
             self.cut_down_to_intentions(effects, error, now_s);
         }
 
-        // The proxy must receive new intentions even if that exceeds the agent's memory budget, and
-        // `overdraw` allows a quarter more.
+        // The proxy must receive new intentions, so `overdraw` lets the agent exceed its memory
+        // budget by up to a quarter. If even that is not enough, the proxy is told to deny all
+        // callers instead.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -272,8 +275,9 @@ impl ProxyUpdater {
         Ok(())
     }
 
-    /// Starts a memory shortage. Replaces the proxy's plan in `effects` with a smaller one that has
-    /// only the inbound listeners, so that the proxy still learns of new intentions.
+    /// Records that the proxy's complete plan does not fit into the memory budget. Replaces the
+    /// plan in `effects` with a smaller one that has only the inbound listeners, so that the proxy
+    /// still learns of new intentions.
     fn cut_down_to_intentions(&mut self, effects: &mut Vec<Effect>, error: OverBudget, now_s: u64) {
         effects.retain(|effect| {
             !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
@@ -287,8 +291,8 @@ impl ProxyUpdater {
         self.plan = None;
         self.sent_plan = None;
         self.plan_bytes = 0;
-        // Compute the proxy's plan again. `is_cut_down` is true now, so `step` leaves out the
-        // upstreams.
+        // Compute the proxy's plan again. Because `self.shortage` is set, `step` leaves out the
+        // upstreams to save memory.
         effects.append(&mut self.step(Input::Wake, now_s));
     }
 
@@ -300,9 +304,9 @@ impl ProxyUpdater {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some(Plan::clone(plan));
-                // `sent_plan` already records the intentions that the deny-all rule has just
-                // replaced, although the proxy will never receive them. Clear it, or `step` would
-                // later take those intentions for sent, and not send them again.
+                // For lack of memory, the proxy gets a rule that denies all callers instead of its
+                // real intentions. But `sent_plan` already records the real ones as sent. Clear it,
+                // or `step` would not send them once there is enough memory.
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
@@ -407,9 +411,10 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            // The data is unchanged, so the plan needs to be computed again only to clear an
-            // earlier read's error from the proxy's status. Errors about data that is passed
-            // straight to the proxy (`is_forwarded`) never appear in that status.
+            // The subscription has returned the same data as before, so the proxy's configuration
+            // is unchanged. But if the previous read failed, return true anyway: the proxy's status
+            // shows that error until the configuration is computed again. Errors about certificates
+            // and instances (`is_forwarded`) never appear in that status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }
@@ -610,17 +615,18 @@ impl ProxyUpdater {
     fn store_intentions(&mut self, new_plan: Plan, forbidden: &[String]) {
         let has_all_intentions = forbidden.is_empty();
         let Some(plan) = &mut self.plan else {
-            // A plan without the `forbidden` services would make the proxy deny all their callers.
-            // Store none in that case, so that the proxy keeps the intentions that it already has.
+            // `new_plan` lacks any services whose intentions the agent's token may not read, and
+            // the proxy would deny all callers of those services. So store `new_plan` only if no
+            // service is missing. Otherwise, the proxy keeps the intentions that it already has.
             if has_all_intentions {
                 self.plan = Some(new_plan);
             }
             return;
         };
         if plan.is_partial && has_all_intentions {
-            // The stored plan is itself only an update of intentions, without other settings.
-            // `new_plan` has the current intentions of all the proxy's services, so it can replace
-            // the stored plan.
+            // `plan`, the configuration that the agent holds for the proxy, contains only
+            // intentions. `new_plan` has the current intentions of all the proxy's services, so
+            // replacing `plan` loses nothing.
             *plan = new_plan;
         } else {
             // Replacing the stored plan would lose settings such as upstreams, or the old

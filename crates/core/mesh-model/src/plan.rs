@@ -301,8 +301,9 @@ impl Plan {
     /// Prepares this plan for an older proxy, which understands formats only up to `format`.
     /// Removes the parts that the proxy would reject.
     ///
-    /// A partial plan cannot be adapted, because an older proxy would mistake its intentions for
-    /// the whole configuration. `Update::adapted_to` sends a warning in its place.
+    /// A partial plan, which updates only the intentions, cannot be adapted, because an older proxy
+    /// would mistake it for the whole configuration. `Update::adapted_to` sends a warning in its
+    /// place.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
@@ -397,8 +398,9 @@ impl Plan {
             version: new.version,
             ..self.clone()
         };
-        // Only the agent knows which intentions its token may not read, and it allows for them
-        // before it sends a plan. So a service that is missing from `new` is really gone.
+        // `take_intentions` can keep the old intentions of services for which the agent could not
+        // read new ones. The agent has already done that before sending `new`, so no such services
+        // need to be listed here.
         let unknown_services = &[];
         merged.take_intentions(&new, unknown_services);
         merged.set_draining(new.is_draining);

@@ -211,7 +211,8 @@ impl fmt::Display for ProxyState {
 pub struct XdsClient {
     #[serde(rename = "ID")]
     pub id: String,
-    /// Empty in the extra item that only reports a proxy's problem, and stands for no stream.
+    /// The network address of the xDS client. Empty if this value describes no connected client,
+    /// and only reports a proxy's problem in `state`.
     pub address: String,
     pub program: String,
     #[serde(rename = "Proxy")]

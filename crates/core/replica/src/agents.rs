@@ -76,8 +76,10 @@ pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 /// letter and an agent's name:
 ///
 /// - `c`: the agent has connected with a valid certificate.
-/// - `s`: a new certificate was signed for the agent. A server that has refused a renewal waits for
-///   this letter, because the agent can still connect with its old certificate.
+/// - `s`: a new certificate was signed for the agent.
+///
+/// A server that has refused to renew an agent's certificate removes that agent only after an `s`.
+/// A `c` is not enough, because the agent can still connect with its old certificate.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that

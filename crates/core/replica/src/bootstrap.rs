@@ -279,12 +279,14 @@ impl NewCluster<'_> {
     /// before gossip showed the existing one. If so, returns a live server of the cluster to join,
     /// and that cluster's id.
     ///
-    /// Only the permanent cluster with the most agents is a candidate. While none of its servers is
-    /// alive, this returns `None` rather than a smaller cluster.
+    /// A cluster can be joined only if it is permanent, for example because it has user data or is
+    /// more than a few minutes old. Of those clusters, this picks the one with the most agents.
+    /// While none of its servers is alive, this returns `None` rather than a smaller cluster.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
         let servers_by_cluster = self.permanent_clusters();
-        // If a server has declared our own cluster permanent, it may hold user data that we have
-        // not seen yet, so the cluster must not be abandoned.
+        // This server may abandon its new cluster for an existing one only while the new cluster is
+        // empty. If another server gossips that our cluster is permanent, the cluster may hold user
+        // data that we have not seen yet, so stay in it.
         if servers_by_cluster.contains_key(&self.id) {
             return None;
         }

@@ -24,8 +24,9 @@ use crate::{liveness, members};
 /// How many dead messages about itself a server sends to feign a failure. It sends several, because
 /// packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// The pause after each dead message of a feigned failure. Without the last pause, a Consul agent
-/// could process the server's return before the dead message.
+/// To make Consul's agents stop using it, a server sends several dead messages about itself, and
+/// then announces that it is alive but not a server. This is the pause after each dead message. It
+/// also keeps an agent from processing the alive message before the final dead message.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When a member has left and come back, other agents may still list it as left. `vouch_for`
@@ -37,9 +38,10 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// departure from another. So the message must be far ahead to be accepted everywhere.
 const VOUCH_AHEAD: u64 = 1024;
 
-/// Starts a feigned failure, so that Consul's agents stop using this node as a server, for example
-/// during a migration back to Consul. At its end, the node reappears with `tags`, which must not
-/// mark it as a server. If a feigned failure is already running, it starts over.
+/// Makes Consul's agents stop using this node as a server, for example during a migration back to
+/// Consul. They drop a server only when it fails, so this node feigns a failure by sending dead
+/// messages about itself. It then reappears with `tags`, which must not mark it as a server. If a
+/// feigned failure is already running, it starts over.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
     state.local.absence = Some(FeignedFailure {
         tags,
@@ -48,9 +50,10 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
-/// Takes the next step of a feigned failure. The first `FAILURE_REPORTS` steps each send a dead
-/// message about this node. The final step announces that the node is alive again, with tags that
-/// do not mark it as a server.
+/// Takes the next step in making Consul's agents stop using this server. They drop a server only
+/// when it fails, so the first `FAILURE_REPORTS` steps each send a dead message about this node.
+/// The final step announces that the node is alive again, with tags that do not mark it as a
+/// server.
 pub(crate) fn continue_absence(state: &mut State) {
     let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;
@@ -69,7 +72,8 @@ pub(crate) fn continue_absence(state: &mut State) {
     let failure = Message::Dead(Accusation {
         incarnation,
         node: &name,
-        // Tribune's agents recognize this made-up sender name, and ignore the dead message.
+        // This dead message is meant only for Consul's agents, so that they stop using this server.
+        // The made-up sender name tells Tribune's agents to ignore it.
         from: ABSENCE,
     });
     send_to_all(state, vec![failure.encode()]);

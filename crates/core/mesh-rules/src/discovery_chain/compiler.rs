@@ -180,9 +180,9 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Returns the decoded entries of a service. The decoded originals are counted here, once per
-    /// service, and `count_bytes` counts each clone that the compiler makes of their parts. The
-    /// next call of `count_bytes` checks the total against the limit.
+    /// Returns the configuration entries of a service, and decodes them on first use. Their size is
+    /// added to `self.bytes`, the memory used to compile this discovery chain. The next call of
+    /// `count_bytes` checks that total against the memory limit.
     fn entries_of(&mut self, service: &str) -> Arc<ServiceEntries> {
         let decoded = self.decoded.entry(service.to_owned()).or_insert_with(|| {
             let defaults: Option<ServiceDefaults> = self.entries.find(service);

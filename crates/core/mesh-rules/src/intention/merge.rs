@@ -33,8 +33,9 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
         let source_reach = Reach::of(&in_source);
         let allows_less = match merged.get(&caller) {
             Some(in_copy) => source_reach < Reach::of(in_copy),
-            // A wildcard intention or the default policy may be denying this caller, so take only
-            // a deny from the source datacenter.
+            // The local entry has no intention for this caller, but a local wildcard intention or
+            // the default policy may be denying it. So add the source datacenter's intention only
+            // if it is a deny, which cannot grant new access.
             None => source_reach == Reach::Nothing,
         };
         if allows_less {
@@ -85,9 +86,10 @@ pub fn without_deleted(
         is_deny || by_deleter.contains_key(caller) || !was_deleted(&caller.name, &caller.peer)
     });
 
-    // If the remaining intentions are those of `deleter_entry`, `entry_of` reuses that entry. But
-    // if nothing was removed, the result must be `entry` itself, because replication compares the
-    // two to detect a change.
+    // Replication detects a change by comparing this function's result with `entry`. So if no
+    // intention was removed, the result must be exactly `entry`. Do not pass `deleter_entry` to
+    // `entry_of` in that case, because `entry_of` would return it instead if it had the same
+    // intentions.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),

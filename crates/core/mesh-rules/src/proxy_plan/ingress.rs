@@ -278,9 +278,9 @@ fn bytes_for_hosts(builder: &Builder<'_>, routes: &[Route], item: &IngressServic
         .map(|route| size::of_route(route, &builder.routing.targets));
     let bytes_per_copy = route_sizes.sum::<usize>() + header_bytes;
     let host_name_bytes = routes.len() * item.hosts.heap_bytes();
-    // Each host name gets its own copy of the routes. `routes_to` has reserved one copy while
-    // building them, but without the gateway's header changes. So the first host name adds only
-    // `header_bytes`.
+    // Each host name gets its own copy of the routes. Memory for the first copy was reserved when
+    // `routes_to` built the routes, except for the gateway's header changes (`header_bytes`). Each
+    // further host name needs memory for a whole copy.
     let further_hosts = item.hosts.len().saturating_sub(1);
     header_bytes + further_hosts * bytes_per_copy + host_name_bytes
 }

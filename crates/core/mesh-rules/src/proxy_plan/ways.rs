@@ -21,7 +21,9 @@ pub struct CallPath {
     pub through: Option<String>,
     /// One list for each traffic split. Each list holds the split's targets in failover order.
     ///
-    /// If `through` is set, this holds only the destination's targets, each in a list of its own.
+    /// If the proxy reaches the destination only through another upstream's routes (`through`), the
+    /// failover order was configured for that upstream and does not apply. This then holds only the
+    /// destination's targets, each in a list of its own.
     pub choices: Vec<Vec<Target>>,
 }
 

@@ -65,8 +65,9 @@ impl ChainCheck {
         let Some(leader) = self.received_hash else {
             return Ok(());
         };
-        // A follower that is already past the leader's index has no hash for it, and sits out this
-        // round.
+        // The leader has sent the hash of its state at one log index. Record this follower's hash
+        // when it reaches the same index. A follower that was already past that index cannot
+        // compare, and waits for the leader's next hash.
         if own_hash.index == leader.index {
             self.follower_hash = Some(own_hash);
         }

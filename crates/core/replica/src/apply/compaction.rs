@@ -54,8 +54,9 @@ pub(crate) struct Compaction {
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// The value of `slow_changes` when the current snapshot write started. If the write fails, it
-    /// is added back, so that those changes count towards the next snapshot.
+    /// The number of changes outside the KV store that were counted in `slow_changes` when the
+    /// current snapshot write started. If the write fails, this is added back to `slow_changes`, so
+    /// that those changes count towards the next snapshot.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_writing: bool,
@@ -137,7 +138,9 @@ impl Compaction {
     /// True if a snapshot would make the next start noticeably faster, because the log is large
     /// compared with the state, or holds many changes that are slow to replay.
     fn speeds_up_start(&self, config: &ReplicaConfig) -> bool {
-        // The configured number of entries also serves as the lowest limit for slow changes.
+        // Changes outside the KV store are slow to replay at a start, so a snapshot is worthwhile
+        // after `slow_changes_max` of them. A large snapshot is expensive to write, so that limit
+        // grows with the size of the last snapshot.
         let slow_changes_max = config
             .snapshot_entries
             .max(self.last_snapshot_bytes / SLOW_CHANGE_BYTES);

@@ -45,7 +45,9 @@ impl LockDelays {
     pub fn saved(view: &View, now_ms: u64) -> LockDelays {
         let mut delays = LockDelays::default();
         let remaining = view.sessions().lock_delays.remaining(now_ms);
-        // The server is just starting, so the time that is left also serves as the deadline.
+        // `delays` stores when each lock delay ends, on a monotonic clock that starts at zero with
+        // the process. The process has only just started, so a delay with `left_ms` to run ends at
+        // `left_ms` on that clock.
         for (key, left_ms) in remaining {
             delays.0.set(key, Duration::from_millis(left_ms));
         }

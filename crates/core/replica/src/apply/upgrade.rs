@@ -33,8 +33,9 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
     commands.retain(|entry| entry.term < first_new_term);
 
-    // `commands` holds the entries from the Raft terms before the first `PutServer` command. They
-    // normally date from before an upgrade to data format 2, and must be converted.
+    // Only data format 2 has the command `PutServer`, and an upgraded server writes it in its first
+    // Raft term. `commands` holds the entries from the terms before that, so they are normally in
+    // format 1 and must be converted.
     //
     // But a freshly installed server writes format 2 from the start, and may also have logged
     // entries in a term before its first `PutServer`. Converting those would fail or corrupt them.

@@ -219,8 +219,9 @@ pub(super) fn answer<S: ServerAccess>(
     let key = (query.clone(), permissions.id());
     let (found, cache_size) =
         server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
-    // Only a KV list has a `computed` answer, because finding its index also finds its rows. So as
-    // a safeguard beyond the index, use the cached list only if it holds those same rows.
+    // For a KV list, the query has already been run to find its index, and `computed` holds the
+    // result. The cache then only saves encoding the rows again. As an extra check that the cached
+    // list is not stale, use it only if it has the same rows as `computed`.
     let matches_computed = |cached: &Arc<S::Shared>| {
         let counted: &CountedAnswer = cached.as_ref().as_ref();
         computed

@@ -197,9 +197,10 @@ pub fn announce<S: ServerAccess>(
     }
 
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        // The index decides which clients of the group are woken. For a query with a filter, which
-        // can be slow, only look up the last change to its data. Run other queries once here, and
-        // share the answer.
+        // `group` holds the clients that wait on the same query. Each is woken once the query's
+        // index exceeds the one that the client sent, so find the current index. A query with a
+        // filter can be slow, so only look up the last change to its data. Run any other query once
+        // here, and share the answer.
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {

@@ -43,9 +43,10 @@ pub struct ReadRequest {
     /// `Permissions::All` is a placeholder, which is replaced before the read is answered or
     /// parked. A blocking query is restarted if the permissions change while it waits.
     permissions: Permissions,
-    /// False while a follower may still ask the leader about an unknown ACL token, which may be
-    /// very new. It becomes true for the rest of the read once the leader has been asked anything,
-    /// so that the read cannot loop, or if the leader may be too old to decode the query.
+    /// A follower that does not know the caller's ACL token asks the leader before it denies the
+    /// read, because the token may be very new. This flag turns that off. It is set once the leader
+    /// has been asked, or a token that does not exist would make the follower ask forever. It is
+    /// also set if the leader's version of Tribune may be too old to decode `self.query`.
     skips_token_recheck: bool,
     /// The log position of the newest state that this read has examined. A blocking query can
     /// examine several states, because it checks for a new answer both before and after it waits.
@@ -97,8 +98,9 @@ impl ReadRequest {
         // Holding the lease is not enough. If this leader's disk is slow, followers may already
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // The leader may be too old to decode this query. So answer it here, and do not even ask
-        // the leader about an unknown ACL token.
+        // The leader's version of Tribune may be too old to decode this query, so answer it here.
+        // Also do not ask the leader if the caller's ACL token is unknown here, because that
+        // request would contain the query too.
         if needs_disabled_feature(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
@@ -184,20 +186,24 @@ impl ReadRequest {
             return self.try_answer(server, &server.view());
         }
         if server.role().is_stuck() {
-            // A disk problem keeps this server from computing a current answer. The leader gives no
-            // reason for sending none, but normally the caller lacks permission or the answer was
-            // too long to send. Check the permissions to choose between those errors.
+            // The leader has sent no answer to the forwarded read, and a disk problem keeps this
+            // server from computing one. The leader does not say why, but normally the caller lacks
+            // permission or the answer was too long to send. Check the permissions to choose
+            // between those errors.
             let denial = authorize(server, &server.view(), &self.read.caller, &self.query).err();
             return ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)));
         }
-        // This server must catch up and answer the read itself. `Confirm` waits for that, and an
-        // empty query keeps the read from being forwarded again.
+        // The leader has not answered the forwarded read, so this server must catch up and answer
+        // it. `Confirm` waits until this server has caught up. Pass no query, or the leader would
+        // be asked to answer it again.
         let no_query = Bytes::new();
         ReadStep::Confirm(no_query)
     }
 
-    /// Returns the leader's answer to a forwarded query, unless it is a blocking query that must
-    /// wait. That query waits on this lagging server: it may be woken late, but misses no change.
+    /// Handles the leader's answer to a read that this server forwarded because its own state was
+    /// behind. Returns that answer, unless the read is a blocking query and the answer has nothing
+    /// new for the client. The query then waits on this server, where it may be woken late but
+    /// misses no change.
     fn use_leader_answer<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -212,8 +218,9 @@ impl ReadRequest {
             && let Ok(permissions) =
                 authorize(server, &server.view(), &self.read.caller, &self.query)
         {
-            // `seen_at` stays as it is, because no local state was examined. So `park` checks any
-            // state after it for a newer answer.
+            // Do not update `seen_at`, the log position of the last local state that this read has
+            // examined, because the answer came from the leader. Before the query starts to wait,
+            // `park` will then check for a new answer if the local state is past that position.
             self.permissions = permissions;
             return ReadStep::Park;
         }
@@ -401,8 +408,10 @@ fn needs_disabled_feature(query: &Query, view: &View) -> bool {
             what: Catalog::Ingress(_),
             ..
         }) => {
-            // A cluster without a CA root is still being formed, so its low level is no sign of an
-            // old leader. A local answer could miss the first root, which `Query::Trust` reads.
+            // A `level` (the cluster's data format) below `LEVEL_MESH` normally means that the
+            // leader may be too old for these queries. But a cluster without a CA root is still
+            // being formed, and has simply not raised its level yet. Return false in that case,
+            // because answering `Query::Trust` without the leader could miss the first root.
             let is_being_formed = view.connect().active().is_none();
             view.system().level < LEVEL_MESH && !is_being_formed
         }

@@ -52,9 +52,9 @@ pub struct Waiters<W> {
     /// The changes that reads can already see, but for which the waiting queries have not been
     /// woken yet.
     unannounced: Option<StateUpdate>,
-    /// True from `take_unannounced` to `announced`, while queries are being woken. A query may
-    /// start to depend on different data in that time, so `by_topic` may be out of date, and
-    /// `published` must not use it to drop a change.
+    /// True while waiting queries are being woken for earlier changes. Those changes can alter
+    /// which data a query depends on, so the index `by_topic` may be out of date. New changes must
+    /// then be queued even if `by_topic` shows no query that waits for them.
     is_announcing: bool,
 }
 
@@ -237,8 +237,9 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`]. From
-    /// then on, `published` may again drop a change that no query is waiting for.
+    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`]. It
+    /// records that the index of the data that each query depends on is up to date again. That
+    /// index can then be used to skip new changes for which no query is waiting.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -302,8 +303,8 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // A group that was created after `view` was taken already has topics from a newer state, so
-        // keep those.
+        // The remaining clients keep waiting, so update `group.topics`, the data that their query
+        // depends on. Skip that if the topics were already computed from a newer state than `view`.
         if view.at() < group.topics_at {
             return due;
         }

@@ -80,18 +80,21 @@ impl Claim {
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let consul_can_elect = serving.policy.consul_quorum == ConsulQuorum::Electable;
         let earned = match serving.policy.mode {
-            // Consul's own servers can elect a leader, so the agents are using those. Lower the
-            // claim, because a stronger one would keep any other Tribune cluster from serving them.
-            // This is the only decrease, so it returns before the `max` below.
+            // Consul's agents are using Consul's own servers, which can elect a leader. Lower this
+            // cluster's priority for serving those agents, or no other Tribune cluster could take
+            // them over later. This is the only decrease, so it returns before the `max` below.
             Some(Mode::Withdrawn) if consul_can_elect => return Claim::Reserved,
-            // This cluster is waiting to replace Consul's servers. That earns it only `Reserved`,
-            // which gives way to another Tribune cluster that is ready for Consul's agents.
+            // This cluster is still waiting to replace Consul's servers. It gets the low priority
+            // `Reserved`, so that another Tribune cluster that is ready can serve Consul's agents
+            // instead.
             Some(Mode::Withdrawn) => Claim::Reserved,
-            // In any other mode, Consul's agents may be using a cluster that offers itself to them.
+            // This server advertises itself to Consul's agents, and the pool contains some, so they
+            // may already be using this cluster. `Held` is the highest priority, and keeps other
+            // Tribune clusters from taking them over.
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            // `mode` is `None` if no migration from Consul has begun. This server does not announce
-            // itself to Consul's agents as one of their servers either. So nothing suggests that
-            // this cluster is meant to serve those agents now, and its claim to them does not rise.
+            // No migration from Consul has begun (`mode` is `None`), and this server does not
+            // advertise itself to Consul's agents. Nothing suggests that this cluster is meant to
+            // serve those agents, so do not raise its priority for serving them.
             None if !serving.is_offered => Claim::None,
             // This cluster is able to serve Consul's agents, but there is no sign that any of them
             // uses it yet. A cluster in the mode `Standby` counts as able too, because it still

@@ -147,8 +147,9 @@ impl OwnCluster {
     /// `own_id`.
     ///
     /// That is the number of servers that gossip lists for the agent's cluster, including those
-    /// that announce no cluster id. This count has no cap. Gossip may have missed some servers, so
-    /// the result is at least the remembered (and capped) `size`, unless the cluster has shrunk.
+    /// that announce no cluster id. After the agent restarts, gossip omits servers that are down,
+    /// so the result is at least `self.size`, a count that the agent saved earlier. The saved count
+    /// is ignored if a server has left gracefully, because it is then out of date.
     fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
         let size_in_pool = servers
             .iter()
@@ -178,8 +179,8 @@ impl OwnCluster {
             self.earlier = self.id;
         }
         self.id = Some(successor);
-        // The remembered size does not drop when servers fail. Reset it, so that `update` counts
-        // only the servers of `successor`.
+        // `size` is the highest number of servers seen in the cluster that the agent is leaving.
+        // Reset it, or `update` would keep that number even if the new cluster has fewer servers.
         self.size = 0;
         self.update(members, datacenter);
     }

@@ -25,8 +25,9 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The gossip tag in which an agent announces its cluster.
 pub const CLUSTER: &str = "cluster";
 
-/// A cluster with at least this many servers is assumed not to have been started by mistake, even
-/// if it is new.
+/// A server that has not yet found its datacenter's cluster can start a second one by mistake, but
+/// this many servers are unlikely to do so together. So when an agent chooses among clusters, it
+/// ranks a new cluster with at least this many servers like an established one.
 const SERVERS_USUAL: usize = 3;
 
 /// What an agent announces about its cluster in the [`CLUSTER`] tag.

@@ -23,23 +23,25 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// The id of the other cluster to which this server leaves Consul's agents: the one with the
-    /// strongest claim, or else the `awaited` one. While it is set, this server does not advertise
-    /// itself to those agents.
+    /// The id of another Tribune cluster to which this server leaves Consul's agents. That cluster
+    /// either has the highest priority for serving them, or served them before this server
+    /// restarted and may come back. While this is set, this server does not advertise itself to
+    /// those agents.
     pub winner: Option<Uuid>,
-    /// The names of the `winner`'s servers, which diagnostics show to the operator. If the `winner`
-    /// is only awaited, no names are known, so the set holds its id. Empty without a `winner`.
+    /// The names of the servers of the cluster to which this server leaves Consul's agents
+    /// (`winner`), for display to the operator. If gossip lists none of those servers, this holds
+    /// the cluster's id instead. Empty if there is no such cluster.
     pub preferred: BTreeSet<String>,
     /// The id of another Tribune cluster that Consul's client agents were using before this server
     /// restarted, if gossip has had no news of that cluster since.
     ///
     /// While the field is set, this server does not advertise itself to Consul's agents. The other
     /// cluster may only be down briefly, and the agents would end up using two clusters at once
-    /// when it returns. Once gossip lists one of its servers, this becomes `None`, and the
-    /// clusters' announced claims decide as usual which of them serves the agents.
+    /// when it returns. Once gossip lists one of its servers, this becomes `None`.
     pub awaited: Option<Uuid>,
-    /// The strongest `Claim` that any server of this cluster announces. It says whether the cluster
-    /// is ready for Consul's agents or already in use by them.
+    /// This cluster's priority for serving Consul's agents, taken as the highest that any of its
+    /// servers announces. A cluster that the agents already use ranks above one that is only ready
+    /// for them.
     pub own_claim: Claim,
     /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
     /// has failed or left.
@@ -78,8 +80,10 @@ impl OtherServers {
         let in_datacenter = || members.values().filter(|member| is_of(member, datacenter));
         let present = || in_datacenter().filter(|member| status(member) != PoolStatus::Left);
 
-        // Any news about a server of the awaited cluster ends the wait for that cluster, even the
-        // news that the server has left the pool.
+        // `own_tag.awaited` is another cluster that served Consul's agents before this server
+        // restarted. This server leaves the agents to that cluster for as long as it knows nothing
+        // of its fate. So clear the value once gossip lists any server of that cluster, even one
+        // that has left.
         let awaited = own_tag.awaited.filter(|awaited| {
             !in_datacenter()
                 .filter_map(cluster_and_claim_of)
@@ -95,7 +99,8 @@ impl OtherServers {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
-        // This cluster is not a contender until its servers have announced its id and its claim.
+        // This is our own cluster's priority for serving Consul's agents. It is `None` until our
+        // servers have announced both the priority and the cluster's id by gossip.
         let contending_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
@@ -136,23 +141,25 @@ impl OtherServers {
     }
 }
 
-/// True if `member` has seen another cluster's servers, and may belong to `own_cluster`. A server
-/// that announces no cluster id counts too, because it may be a newcomer to this cluster.
+/// True if `member` is a server of `own_cluster` whose gossip tag `MET_SERVERS` warns that another
+/// cluster in the pool may hold the datacenter's real data. A server that announces no cluster id
+/// counts as one of ours, because it may have just joined.
 fn is_own_and_has_met_others(member: &Member, own_cluster: Option<Uuid>) -> bool {
     member.tags.get(MET_SERVERS).is_some()
         && cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster)
 }
 
-/// Reads a server's cluster id and that cluster's `Claim` to Consul's agents from the server's
-/// gossip tags. Returns `None` if either is missing.
+/// Reads from a server's gossip tags the id of its cluster, and that cluster's priority for serving
+/// Consul's agents. Returns `None` if either is missing.
 fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     let tag = ClaimTag::of(member)?;
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// True if this cluster must leave Consul's agents to the first-ranked rival cluster, whose claim
-/// is stronger or has won a tie-break. Losing a tie-break matters only if this cluster is ready to
-/// serve the agents or already does.
+/// True if this cluster must let a rival Tribune cluster serve Consul's agents. The arguments are
+/// the two clusters' priorities for serving them, and the caller has already ranked the rival
+/// first. If the priorities are equal, this cluster yields only if it is ready to serve the agents
+/// or already does, since otherwise the two do not compete.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve
