@@ -318,8 +318,9 @@ impl Routes {
         if let Some(address) = self.given.get(name) {
             return vec![address.clone()];
         }
-        // The agent that the operator has named may be this very server. Otherwise, the server
-        // may have the same HTTP port on its own host.
+        // We must guess where the HTTP API of the server `name` is. First try the operator's
+        // `-http-addr`, which may point to that server. Then try the same port on the server's own
+        // host.
         let entry = consul::address(&self.entry);
         let mut addresses = vec![entry.to_owned()];
         addresses.extend(on_host(entry, raft));

@@ -65,8 +65,9 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        // `-timeout` can shorten the wait for Tribune to offer its servers. That wait needs no
-        // action by the operator, so the longer default for manual steps does not apply.
+        // The migration waits for Consul's client agents to be able to use a Tribune server, and
+        // `-timeout` can shorten that wait. The flag's longer default, for steps that the operator
+        // performs by hand, does not apply here.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
         let client = console.client(&flags.with("http-addr", address))?;
@@ -135,8 +136,9 @@ impl Tribune {
             .map_err(failed(error_context))
     }
 
-    /// Waits until at least one Tribune server is offered to Consul's client agents. Returns at
-    /// once if there are no such agents, and fails after `offer_time_max`.
+    /// Waits until at least one Tribune server presents itself to Consul's client agents as a
+    /// server that they can send requests to. Returns at once if there are no such agents, and
+    /// fails after `offer_time_max`.
     pub async fn await_offer(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {

@@ -187,9 +187,9 @@ impl Lock {
         if exact::is_clean(&blocking_query.path) {
             return Ok(());
         }
-        // The agent would normalise this path, so the key can be read only through `/v1/txn`. A
-        // blocking query cannot be converted to a transaction, and the conversion's error explains
-        // that to the user.
+        // The agent would normalise this path, and so read a different key. The only alternative is
+        // `/v1/txn`, which has no blocking queries. So the conversion below fails, and we call it
+        // just for its error, which explains the problem to the user.
         exact::transaction(&blocking_query).map(drop)
     }
 

@@ -216,8 +216,9 @@ async fn release_key_with_retries(
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;
-                // If reading the key fails, this branch is disabled, and the release is still
-                // repeated.
+                // The request to release the lock has failed, but may still have taken effect. So
+                // watch the key while the branch below retries, and succeed as soon as the session
+                // does not hold it. If the watch fails, the retries go on alone.
                 Ok(()) = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
                 retried = timeout(time_max, repeat_release(lock, session, time_max)) => {
                     // The first release may have taken effect despite its error, so a retry that

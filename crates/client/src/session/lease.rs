@@ -24,13 +24,13 @@ pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// If this client's own lock has a session without a lock-delay, the program may assume that it
-/// still holds the lock for this long after each successful renewal.
+/// For a `Lock` whose session has no lock-delay, how long after each successful renewal the program
+/// may assume that it still holds the lock.
 ///
 /// Without a lock-delay, another program can take the lock as soon as the session is invalidated,
-/// so some risk always remains. This value protects against one cause of invalidation: a failure of
-/// the agent through which the session is renewed. The renewals stop at once, but gossip needs two
-/// seconds to detect the failure. By then, the program already regards its lock as lost.
+/// so some risk always remains. This value covers one common cause: the agent that handles the
+/// renewals fails. Gossip needs two seconds to detect that failure, and only then is the session
+/// invalidated. This value is shorter, so the program gives up its lock first.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 /// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -43,8 +43,8 @@ pub(crate) struct Lease {
     /// How long the lease stays valid after the session was confirmed to be alive. It is normally
     /// derived from the session's lock-delay.
     span: Duration,
-    /// What `span` becomes if the session turns out to have no lock-delay, or only a negligible
-    /// one.
+    /// How long the lease stays valid after the session was confirmed to be alive, if the session's
+    /// lock-delay is zero or negligible.
     fallback_span: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -77,8 +77,8 @@ impl Lease {
     /// Starts a lease for a session that was created elsewhere, and that this client only keeps
     /// alive. The default lock-delay is assumed until the first renewal reports the real one.
     ///
-    /// If the session has no lock-delay, no period is completely safe, and the lease lasts for the
-    /// session's TTL. The shorter `SPAN_WITHOUT_DELAY` is meant for this client's own locks.
+    /// If the session turns out to have no lock-delay, each renewal extends the lease by the
+    /// session's TTL, or by `SPAN_WITHOUT_DELAY` if it has no TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let fallback_span = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {

@@ -109,10 +109,11 @@ pub fn verify(
 struct UsableCas {
     intermediates: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
-    /// Why a CA was left out. Only a CA that has issued one of the presented certificates counts.
+    /// Why a CA that issued one of the presented certificates failed our checks. webpki is not
+    /// given that CA, and so can only report an unknown issuer. We report this error instead.
     ///
-    /// If there are several, the last intermediate's error is kept. A root's is used only if no
-    /// intermediate has one, because it is just `ChainError::Constraints`.
+    /// If several CAs failed, an intermediate's error is preferred, because it can be more specific
+    /// than a root's.
     exclusion_reason: Option<Error>,
 }
 

@@ -122,7 +122,9 @@ fn may_be_root(refusal: &CertificateError) -> bool {
     matches!(
         refusal,
         CertificateError::UnknownIssuer
-            // `readable` may have rewritten the certificate, which breaks its own signature.
+            // webpki cannot parse some certificates, such as those of X.509 version 1, so we give
+            // it a rewritten copy. The copy's signature can be invalid although the original's is
+            // fine.
             | CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             // webpki reports `Other` if, among other things, a server's certificate is marked as a

@@ -413,8 +413,9 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
     }
 }
 
-/// Handles a denied write that contained only `item`. The item stays out of the queue, until
-/// `catalog_tokens` puts it back for a periodic repeat or a full sync.
+/// Handles a catalog write that ACLs have denied, and that contained only `item` (the node, a
+/// service or a check). The write is not retried at once, but by a later periodic retry or full
+/// sync.
 fn on_item_denied(state: &mut State, item: &Item) {
     // If the denied write was a deregistration, forget the ACL token that was saved for it, so that
     // the next attempt falls back to the agent's default token.

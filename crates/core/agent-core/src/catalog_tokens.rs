@@ -33,7 +33,8 @@ const DOUBLINGS_MAX: u32 = 16;
 /// agent has to poll, because nothing notifies it when an ACL policy is fixed.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// One round of repeats writes at most this many denied items, to limit the load on the servers.
+/// The agent periodically retries catalog writes that ACLs have denied. Each time, it retries at
+/// most this many services, checks or nodes, to limit the load on the servers.
 const REPEATED_ITEMS_MAX: usize = 16;
 
 /// The tokens for writes to the catalog.
@@ -52,11 +53,13 @@ pub(crate) struct SyncTokens {
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The members of `denied` whose catalog write is being repeated right now. An item leaves this
-    /// set when that write succeeds, when a full sync retries all denied items, or when
-    /// `anti_entropy` handles another denial, which it does not log again.
+    /// The members of `denied` whose catalog write is being retried right now by the periodic
+    /// timer. If the servers deny one of these writes again, the denial is not logged a second
+    /// time.
     pub repeated: SortedSet<Item>,
-    /// The denied item whose catalog write was repeated last. The next round starts after it.
+    /// The periodic retry of denied catalog writes covers only part of `denied` each time. This is
+    /// the last member that it covered. The next retry continues after it, so that every member
+    /// gets a turn.
     pub last_repeated: Option<Item>,
     /// How many full syncs were scheduled early because ACLs denied a write. Each one doubles the
     /// wait before the next. The count is reset only when a successful write empties `denied`, or
@@ -199,7 +202,8 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
 }
 
 /// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
-/// check). Schedules an early full sync, and also a repeat if the item qualifies for one.
+/// check). Brings the next full sync with the catalog forward, and normally also schedules periodic
+/// retries of the write.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
     // Repeat a denied write periodically, because an operator may fix the ACL policy. But an agent
     // may deliberately run without a token, and let the servers maintain its node in the catalog.

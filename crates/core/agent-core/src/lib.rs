@@ -357,11 +357,15 @@ impl AgentCore {
         let waits_for_catalog = is_sync_request || changes_catalog;
         if waits_for_catalog {
             // The agent pauses its catalog writes after a failure. End that pause, because the
-            // client expects to find its change in the catalog after the reply. This is safe even
-            // if another agent has our node name: this agent then reads the catalog before writing,
-            // and pauses again.
+            // client expects to find its change in the catalog after the reply.
+            //
+            // Writes are also paused while another agent uses our node name, so that we do not
+            // overwrite its rows. Ending that pause is harmless: we read the catalog before the
+            // next write, and pause again if the name is still taken.
             state.sync.is_held = false;
-            // An item that was already queued keeps its position, so wait for the whole queue.
+            // Reply only after all catalog writes that are queued now. Waiting for newly queued
+            // ones would not be enough, because the request may have changed a service or check
+            // that was already in the queue.
             waiting.catalog_position = Some(state.sync.last_position);
         }
         if waits_for_disk && state.journal.put != put {
@@ -478,8 +482,9 @@ fn carry_out(state: &mut State, request: Request) -> Result<(), RequestError> {
             Ok(())
         }
         Request::Proxies(facts) => {
-            // A note says what is wrong with a proxy's configuration, and appears in the output of
-            // its checks. So probe the proxies whose note has changed.
+            // `facts.notes` says what is wrong with each mesh proxy's configuration. A note becomes
+            // visible only when the proxy's checks run and append it to their output. So run the
+            // checks of each proxy whose note has changed.
             check::run::renew_notes(state, &facts.notes);
             state.proxies = facts;
             Ok(())

@@ -390,8 +390,8 @@ fn save_definition(journal: &mut Journal, ready: &ReadyCheck, origin: Origin, ol
     }
 }
 
-/// Completes the registration of a check: gives it its service's name, saves its status unless the
-/// check came from the journal, and announces the change.
+/// Completes the registration of a check: gives it its service's name, saves its status to disk,
+/// and announces the change. A check that was just restored from disk is not saved again.
 fn publish_check(
     state: &mut State,
     id: &CheckId,

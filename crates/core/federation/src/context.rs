@@ -129,17 +129,19 @@ impl<'a> ServerContext<'a> {
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
-    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but the
-    /// servers took it for an outdated edit, and have kept the primary that was promoted last.
+    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but has no
+    /// effect. That happens if the servers conclude that the value was written before another
+    /// datacenter was promoted. They then keep the promoted datacenter as the primary.
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
         if ownership.configured != name {
             return None;
         }
-        // It is normal for a promotion to override a setting that was loaded before it. So warn
-        // only if the servers loaded the setting after the latest promotion, and neither have made
-        // this datacenter the primary nor are about to.
+        // Warn that `primary_datacenter` is being ignored only if the servers loaded its value
+        // after the latest promotion. It is normal for a promotion to override a value that was
+        // loaded earlier. There is also no need to warn if this datacenter is the primary, or is
+        // becoming it.
         let promotions_when_loaded = ownership.configured_in;
         let promotions_now = self.claim()?.term;
         let is_loaded_after_promotion = promotions_when_loaded == promotions_now;
@@ -168,11 +170,12 @@ impl<'a> ServerContext<'a> {
                 .contains_key(&CopyScope::Access)
     }
 
-    /// Returns each set of data that this datacenter replicates now (ACLs, configuration entries or
-    /// a key prefix), with the datacenter that it comes from. So the stored streams override this
-    /// server's configuration, whereas `update` derives the next streams from that configuration.
+    /// Returns each set of data that this datacenter should replicate (ACLs, configuration entries
+    /// or a key prefix), with the datacenter that it comes from. If the Raft state and this
+    /// server's configuration name different sources, the Raft state wins.
     ///
-    /// The ACL data is listed even for a secondary that manages its own tokens.
+    /// This does not check `has_own_tokens`, so a secondary's result can include ACL data that it
+    /// does not actually replicate.
     pub fn sources(self) -> BTreeMap<CopyScope, String> {
         let mut sources = BTreeMap::new();
         if !self.is_primary() {
@@ -247,25 +250,27 @@ impl<'a> ServerContext<'a> {
             }
         }
         OwnershipUpdate {
-            // If the primary or the streams change after this index, before the command is applied,
-            // the state machine ignores the command as outdated.
+            // The index of the last change to the replication setup. If the setup changes again
+            // before this update is applied, the state machine ignores the update as outdated.
             checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,
         }
     }
 
-    /// Returns how this secondary replicates `scope` from the primary that `new_ownership` names,
-    /// or `None` if it keeps its own data.
+    /// Returns the settings with which this secondary replicates the data in `scope` (ACLs or
+    /// configuration entries): the name of the primary, and whether tokens are left out. Returns
+    /// `None` for ACLs if this datacenter manages its own.
     fn stream_from_primary(
         self,
         scope: &CopyScope,
         new_ownership: &Ownership,
     ) -> Option<StreamSettings> {
-        // A former primary goes on replicating all ACL tokens, whatever its settings say. Take
-        // `was_primary` from `new_ownership` rather than from the Raft state, because this
-        // datacenter may be losing the primary role right now, and the Raft state would not show
-        // that yet.
+        // A former primary replicates all global ACL tokens from the new primary, whatever its
+        // settings say. That way a promotion needs no new settings in the former primary.
+        //
+        // Take `was_primary` from `new_ownership`, because this datacenter may be losing the
+        // primary role right now, and the Raft state would not show that yet.
         let follows_acl_settings = *scope == CopyScope::Access && !new_ownership.was_primary;
         if follows_acl_settings && self.has_own_tokens() {
             return None;

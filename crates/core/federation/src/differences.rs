@@ -143,8 +143,9 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
         .streams()
         .get(scope)
         .is_some_and(|stream| stream.is_foreign);
-    // Older versions of Tribune do not record which writes they have replicated. With such a
-    // record, an older version cannot be the reason why the primary is not recognized.
+    // Older versions of Tribune keep no history of replicated writes, which may be why the new
+    // primary looks like an unrelated cluster to us. If we do have such a history, that explanation
+    // does not apply.
     let lacks_history = !copies.has_learned(scope);
     was_primary && is_source_foreign && lacks_history && has_same_anonymous_token(view)
 }
@@ -193,8 +194,10 @@ pub fn list(
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let stored = view.copied_row(id).map(|versioned| versioned.row);
             let stored = stored.as_ref();
-            // The conflict record saves the version that is not stored: the source's, unless the
-            // copy's was `Replaced`.
+            // A conflict is between two versions of a row: this datacenter's (`copy_row`) and that
+            // of the datacenter that we replicate from (`source_row`). One is in our tables, and
+            // the conflict record holds the other. Our tables have our own version, unless
+            // replication has overwritten it (`Replaced`).
             let saved = conflict.other.as_ref().map(|other| &other.row);
             let (copy_row, source_row) = match conflict.kind {
                 ConflictKind::OnlyHere => (stored, None),
@@ -226,8 +229,9 @@ fn describe_state(
 ) -> &'static str {
     match conflict.kind {
         ConflictKind::OnlyHere => "only in the copy",
-        // A row of a foreign source was never replicated to the copy. With any other source, the
-        // row is missing because it was deleted in the copy.
+        // The datacenter that we replicate from (the source) has a row that our datacenter (the
+        // copy) lacks. If the two share no history of writes (`is_source_foreign`), we never
+        // received the row. Otherwise, it was deleted here.
         ConflictKind::OnlyThere if is_source_foreign => "only in the source",
         ConflictKind::OnlyThere => "deleted in the copy",
         ConflictKind::Differs => "the copy keeps its version",
@@ -317,8 +321,9 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let stored = view.copied_row(id);
     let saved = conflict.other.as_ref();
-    // An ACL object may have a different name in each of the two datacenters. Prefer the name in
-    // this datacenter's version, which is the saved one if replication has `Replaced` it.
+    // An ACL object may have a different name in each of the two datacenters. Return the name that
+    // it was given here, if it has one. If replication has overwritten our version (`Replaced`),
+    // that name is in the conflict record rather than in our tables.
     let preferred = if conflict.kind == ConflictKind::Replaced {
         saved.or(stored.as_ref())
     } else {

@@ -197,8 +197,9 @@ pub struct Follower {
     last_inputs: Option<StepInputs>,
     /// How far replication had got when the last query was sent to the source datacenter.
     queried_cursor: Option<EpochIndex>,
-    /// The position in the source datacenter's log that the cursor must reach to count as up to
-    /// date. It is set when the source reports changes, and cleared on success and on failure.
+    /// The position in the source datacenter's log up to which we must store changes to count as up
+    /// to date. It is set when the source reports changes, and cleared when replication catches up
+    /// or fails.
     target_position: Option<EpochIndex>,
     /// Set on a Raft follower that has seen pending changes, to notice if the leader fails to store
     /// them. It is cleared once replication is up to date.
@@ -213,8 +214,9 @@ pub struct Follower {
 #[derive(Clone, Copy, Debug)]
 struct LeaderWait {
     since: Duration,
-    /// The index at which the replicated rows had last changed when the wait began. If the rows
-    /// change again, the Raft leader is making progress, and the wait starts over.
+    /// The index of the last change to the replicated rows, as of `since`, when this server began
+    /// to wait for the Raft leader to store more. If the rows change again, the leader is making
+    /// progress, and does not count as stuck.
     revision: Index,
 }
 
@@ -372,8 +374,10 @@ impl Follower {
     fn update_status(&mut self, context: ServerContext<'_>, cursor: Option<EpochIndex>) {
         match cursor {
             Some(cursor) if self.has_reached_target(cursor) => self.succeed(context, cursor.index),
-            // Without a cursor, all rows have yet to be fetched. The fallback for older versions
-            // uses no cursor, and sets the status itself.
+            // No position in the source datacenter's log is stored, so all rows have yet to be
+            // fetched: mark replication as behind. Skip that while we use the protocol of older
+            // versions of Tribune (`self.earlier`), which stores no position even when it is up to
+            // date.
             None if self.earlier.is_none() => {
                 self.status.behind_since.get_or_insert(context.now);
             }
@@ -479,7 +483,9 @@ impl Follower {
         Ok(FollowStep::Store(commands))
     }
 
-    /// Sets the position up to which the Raft leader must store the source's changes.
+    /// Called on a Raft follower when the source datacenter reports changes. Remembers the source's
+    /// log `position`, so that this server reports replication as up to date once the Raft leader
+    /// has stored the changes that far.
     ///
     /// An existing target is kept, because under constant writes the leader might never reach one
     /// that keeps moving. It is replaced only after an election or a restore in the source (a new
@@ -496,8 +502,9 @@ impl Follower {
     /// Returns the next action after this server has stored replicated changes, which is normally
     /// to query the source datacenter again.
     ///
-    /// In the fallback for older versions of Tribune, one batch of writes may not cover every
-    /// difference, so the comparison is repeated first.
+    /// While a server runs an older version of Tribune, we replicate by comparing all of the
+    /// source's rows with ours. One batch of writes may not cover every difference, so in that case
+    /// the rows are compared again first.
     fn after_store(
         &mut self,
         context: ServerContext<'_>,
@@ -620,9 +627,10 @@ impl Follower {
         if source_status.has_revoked(id) {
             return true;
         }
-        // If an older version of Tribune replicated the token to us, we do not know which write
-        // created it. Assume then that it was revoked, which is safer than keeping a revoked token
-        // valid.
+        // The primary rejects our replication token. If the primary has seen the write that created
+        // the token, it must have revoked the token since. We cannot check that if an older version
+        // of Tribune replicated the token to us, because those versions do not record the write.
+        // Assume a revocation then, which is safer than keeping a revoked token valid.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {

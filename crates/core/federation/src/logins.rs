@@ -53,10 +53,9 @@ pub enum RemainingTokens {
 /// tokens when an auth method is deleted.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Global tokens belong to the primary datacenter, so only a secondary can be left with tokens
-    // that outlive their auth method. `guarded` returns the state of our ACL replication from the
-    // primary. If it returns `None`, our tokens are not read-only replicas, and there is nothing to
-    // report.
+    // Global tokens belong to the primary datacenter. So they can outlive their auth method only if
+    // the method is deleted in a secondary, whose tokens are read-only replicas. `guarded` returns
+    // `None` if our tokens are not such replicas.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)

@@ -55,8 +55,9 @@ impl Parts {
     /// Splits `changes` into parts, and appends one Raft command for each to `self.commands`.
     ///
     /// `end` says what the state machine does at the last part: apply the changes, or apply them
-    /// and also record how far replication has got. It should not be `PartEnd::Hold`, because the
-    /// size of a group is counted only within one call.
+    /// and also record how far replication has got. Do not pass `PartEnd::Hold`, which sets changes
+    /// aside to be applied later. This function limits how much is set aside, and does not count
+    /// what an earlier call has left.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut parts = batches(changes).into_iter().peekable();
         let mut group_rows = 0;

@@ -218,8 +218,9 @@ impl CopyPlan {
         conflict.is_some_and(|conflict| conflict.kind != ConflictKind::Replaced)
     }
 
-    /// Removes the planned changes that only set the version of the row `id`, and returns the last
-    /// of those versions.
+    /// Removes the pending changes that would only update the `RowVersion` of the row `id`, and
+    /// returns the last of those versions. The caller is about to rename the row, and stores that
+    /// version together with the new name.
     fn take_planned_version(&mut self, id: &RowId) -> Option<RowVersion> {
         let sets_version = |change: &mut RowChange| match change {
             RowChange::Confirm(confirmed_id, _) => *confirmed_id == *id,
@@ -350,9 +351,10 @@ fn source_relation(
 ) -> SourceRelation {
     let copies = context.view.copies();
     let head = &answer.head;
-    // A former primary wrote its ACL objects and configuration entries itself. It must not count as
-    // a new datacenter, or an unrelated cluster could overwrite them. KV replication does not
-    // depend on which datacenter is the primary.
+    // A datacenter that has never replicated anything accepts any cluster as its source (see
+    // below). A former primary must not do that, because it wrote its ACL objects and configuration
+    // entries itself, and an unrelated cluster could overwrite them. KV replication does not depend
+    // on which datacenter is the primary.
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
     // Before the first replication there is no shared history of writes, so any source must be
     // accepted. Older versions of Tribune recorded no history, but saved an identifier of the
@@ -366,8 +368,9 @@ fn source_relation(
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
-        // The source's identifier matches the one that an older version of Tribune saved. So it is
-        // our real source, and the shared history is missing only because older versions kept none.
+        // An older version of Tribune replicated our rows, and saved an identifier of the cluster
+        // that they came from. The answering cluster has that identifier, so it is the same one. We
+        // share no history of writes with it only because older versions recorded none.
         SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
@@ -559,8 +562,9 @@ impl Planner<'_> {
             .conflict(id)
             .filter(|conflict| conflict.kind != ConflictKind::Replaced);
 
-        // The cases in which nothing of value is overwritten come first. For all other rows,
-        // `verdict` checks whether ours has an edit that the source never received.
+        // Decide between our version of the row (`copy`) and the source datacenter's. The first
+        // arms handle simple cases, such as equal rows. In the last arm, `verdict` checks whether
+        // our version has an edit that the source never received.
         let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
             (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
@@ -584,14 +588,18 @@ impl Planner<'_> {
             }),
         };
 
-        // A discarded local row is saved in a conflict record, so that the operator can see what
-        // was lost. An open conflict has already shown that row, so it is not reported twice.
+        // If replication discards our version of the row, `carry_out` may save that version in a
+        // conflict record, so that the operator can see what was lost. That is unnecessary if the
+        // row already has an unresolved conflict, which has shown our version to the operator.
         let unreported = if open_conflict.is_some() { None } else { copy };
         self.carry_out(verdict, id, copy, source_row, unreported);
     }
 
-    /// Adds the changes that `verdict` calls for to `self.plan`. `unreported` is the local row,
-    /// unless a conflict record has already shown it to the operator.
+    /// Plans the changes for the row `id`. `verdict` says whether to take the source datacenter's
+    /// version (`source_row`), keep ours (`copy`), or merge the two.
+    ///
+    /// `unreported` is our version, to be saved for the operator if a merge or a token revocation
+    /// discards it. It is `None` if an earlier conflict has already shown that version.
     fn carry_out(
         &mut self,
         verdict: Verdict,
@@ -748,10 +756,10 @@ impl Planner<'_> {
 
     /// Returns the version to store with a local row when we keep that row and reject the source's.
     ///
-    /// Our lineage lists even the writes that we reject. From it alone, other datacenters would
-    /// take our row for a later edit of the rejected write, and overwrite their rows with ours. So
-    /// our version gets a new `branch` number, and rows with different numbers count as
-    /// conflicting.
+    /// We tell other datacenters which writes we have seen, and that includes the write that we
+    /// reject. They would conclude that our row is a later edit of that write, and overwrite their
+    /// rows with ours. To prevent that, our version gets a new `branch` number. Rows with different
+    /// numbers count as conflicting.
     fn version_of_kept_row(
         &self,
         kept: &VersionedRow,
@@ -765,17 +773,18 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // We keep our row instead of the source's, but both have the same `branch` number. That
-            // number is a mark in a row's version, and other datacenters see a conflict only if the
-            // marks differ. So pick a new number if the source's write is new to us. A write that
-            // we have seen before was already dealt with when it first arrived.
+            // We are rejecting the source's row, but ours has the same `branch` number. Other
+            // datacenters could then take our row for a later edit, and overwrite theirs. So give
+            // our row a new number, unless we have seen the source's write before and dealt with it
+            // then.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source lacks the row, or its row already has a different `branch` number. That
-            // number marks our row as one that we have kept in a conflict, so pick a number if our
-            // row has none yet. Also pick a new one if the source has writes that we have not seen,
-            // because one of them may be a further change to this row that we are rejecting.
+            // The source lacks the row, or the two rows already have different `branch` numbers.
+            // Our row needs a number of its own, so that other datacenters report a conflict
+            // instead of adopting it. So assign one if it has none. Also assign a new one if the
+            // source has writes that we have not seen, because one of them may be a further change
+            // to this row that we are rejecting.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();

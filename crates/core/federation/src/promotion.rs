@@ -85,7 +85,7 @@ fn add_copy_error(context: ServerContext<'_>, error: &CopyError, obstacles: &mut
     let previous = context.primary();
     obstacles.push(format!("{name} cannot copy from {previous}: {error}"));
     // After the promotion, the old primary will replicate from us. If it has no replication token
-    // configured, it falls back on ours, which has just failed.
+    // configured, it uses ours. But `error` shows that replication does not work with our token.
     if error.is_about_token() && context.settings.has_acl {
         obstacles.push(format!(
             "{previous} cannot copy with the token of {name}, so it needs its own \
@@ -326,10 +326,10 @@ pub fn catch_up(
 /// Returns the replication progress to record after catching up with a peer. `peer_writes`
 /// summarizes the writes that the peer has.
 fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyProgress {
-    // If we skipped a write to keep a local edit, do not record that we have the peer's writes.
-    // Otherwise the peer would take our row for a later edit and silently discard its own, instead
-    // of letting an operator choose. The record is empty rather than `None`, which would stand for
-    // an unrelated cluster.
+    // If we skipped one of the other datacenter's writes to keep a local edit, do not record that
+    // we have seen its writes. It would otherwise take our row for a later edit of its own, and
+    // overwrite its row without asking an operator. Record an empty set of writes, because `None`
+    // would mean that the other datacenter is an unrelated cluster.
     let no_writes = Lineage::default();
     let learned = if skips_writes {
         Some(no_writes)
@@ -337,8 +337,8 @@ fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyPr
         peer_writes
     };
     CopyProgress {
-        // The cursor is a position in the old primary's log. The peer may be a secondary with a log
-        // of its own, so store no position.
+        // `cursor` says how far we have replicated the old primary's log. These changes may come
+        // from a secondary, whose log positions are unrelated, so store no position.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -358,9 +358,10 @@ fn is_same_log(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> boo
     if cursor.epoch == target.epoch {
         return true;
     }
-    // The same era alone is not enough, because servers that start from old disk images can lose
-    // entries and reuse their indexes. But a cursor that has moved since `query` was sent comes
-    // from a recent reply, and so refers to the log as it is now.
+    // An election or a restore lies between the two positions. Even an election can invalidate a
+    // position, because servers that start from old disk images can lose entries and reuse their
+    // indexes. So trust `cursor` only if it has advanced since `query` was sent, which shows that
+    // it is recent, and if no restore or recovery (a new era) separates it from `target`.
     let is_cursor_recent = Some(cursor) != query.after;
     is_cursor_recent && cursor.era() == target.era()
 }
@@ -400,12 +401,14 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         is_taking_over,
         ..context.ownership()
     };
-    // A former primary goes on replicating all ACL tokens, whatever its settings say.
+    // Remember if this datacenter has been the primary. A former primary replicates all global ACL
+    // tokens from the new one, so that a promotion needs no change to its settings.
     ownership.was_primary |= context.is_primary();
-    // `claim.term` counts promotions, and `configured_in` is that count when our
-    // `primary_datacenter` setting (`configured`) was last known to be current. If the first
-    // promotion that we hear of agrees with the setting, the setting is current. Without this
-    // record, the operator's next edit could look older than the latest promotion, and be ignored.
+    // An edit of `primary_datacenter` can be ignored as outdated if several datacenters have been
+    // promoted since the setting was last current. `configured_in` holds the number of promotions
+    // at that time. If the first promotion that we hear of agrees with the setting, the setting is
+    // current, so update that number. Otherwise, the operator's next edit could be ignored by
+    // mistake.
     let is_first_known_promotion = context.claim().is_none();
     let agrees_with_setting = claim.primary == ownership.configured;
     if is_first_known_promotion && agrees_with_setting {

@@ -59,12 +59,12 @@ pub struct OwnershipReconciler {
     /// The announcement of a new primary that the last survey of the other datacenters found, if
     /// any.
     found_claim: Option<Claim>,
-    /// While this datacenter is becoming the primary, the start of its time limits for waiting for
-    /// the old primary and for fetching the last changes. The two limits run concurrently.
+    /// When this datacenter began its attempt to become the primary, or `None` if it is not making
+    /// one. The timeouts for hearing from the old primary and for fetching the last changes both
+    /// count from this time.
     ///
-    /// This is set when the other datacenters are first asked for their status, and is reset as
-    /// long as `obstacle` reports a problem. It is `None` before that, and when this datacenter is
-    /// not becoming the primary.
+    /// While a problem such as missing tokens blocks the attempt, this keeps being set to the
+    /// current time, so that the timeouts do not expire before anything was tried.
     takeover_wait_since: Option<Duration>,
     /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
@@ -100,8 +100,9 @@ impl OwnershipReconciler {
         }
 
         let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
-        // Survey without backing off during a takeover. Client writes that need the primary are
-        // delayed until it ends, and each of its steps waits for a survey.
+        // While this datacenter is becoming the primary, keep asking the other datacenters for
+        // their status without backing off. Each step of that change waits for their answers, and
+        // client writes that need the primary are delayed until it is complete.
         let is_unblocked_takeover = is_taking_over && self.obstacle.is_none();
         if !needs_survey || is_pool_new || is_unblocked_takeover {
             self.survey_pause = Duration::ZERO;
@@ -114,8 +115,9 @@ impl OwnershipReconciler {
         }
     }
 
-    /// Returns true if the other datacenters must be asked now who the primary is. The first survey
-    /// after this server's start, and the first of a takeover, do not wait for the pause.
+    /// Returns true if the other datacenters must be asked now who the primary is. Normally,
+    /// `survey_pause` must have passed since they were last asked. They are asked at once after
+    /// this server starts, and when this datacenter begins to become the primary.
     fn is_survey_due(&self, now: Duration, needs_survey: bool, is_taking_over: bool) -> bool {
         let Some(surveyed_at) = self.surveyed_at else {
             return true;
@@ -282,8 +284,8 @@ fn has_primary_answered(context: ServerContext<'_>, peers: &[Peer]) -> bool {
 }
 
 /// True if the latest `operator promote` that is known here chose this datacenter as the new
-/// primary. If not, a takeover comes from an edit of `primary_datacenter`. It then waits less long
-/// for the old primary, and must itself check for missing tokens and unsettled rows.
+/// primary. The other way to become the primary is an edit of `primary_datacenter`, which bypasses
+/// the safety checks of that command.
 fn is_chosen_by_promote_command(context: ServerContext<'_>) -> bool {
     context
         .claim()
@@ -410,8 +412,9 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // After at most one promotion, naming a former primary means that the operator wants to
-        // switch back. After several, the value may have been written to match an earlier one.
+        // After at most one promotion since the setting last changed, a `configured` that names a
+        // former primary means that the operator wants to switch back. After several, the operator
+        // may have written the name while that datacenter was still the primary.
         let promotions_since_last_edit = claim.term.saturating_sub(ownership.configured_in);
         let has_several_promotions = promotions_since_last_edit > 1;
         has_several_promotions && claim.former.contains(configured)

@@ -237,8 +237,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
-        // Keep this datacenter's `initial_management` token although the source lacks it, as the
-        // older version of Tribune does. The token is deleted once the upgrade is complete.
+        // Do not delete this datacenter's `initial_management` token just because the source
+        // datacenter lacks it. Older versions of Tribune keep that token too. It is deleted only
+        // once the servers have all been upgraded.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial_secret = context.settings.initial_management.expose();
             old.token()

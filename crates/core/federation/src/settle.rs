@@ -113,12 +113,13 @@ pub fn choose(
     let mut unmatched_names: SortedSet<&String> = names.iter().collect();
     let has_wildcard = unmatched_names.remove(&ALL_ROWS.to_owned());
     let selects_all = has_wildcard || names.is_empty();
-    // An empty list of names selects all rows, but may be an oversight. So with `-keep=copy`, extra
-    // checks guard against overwriting the source's data by mistake. Selecting all rows explicitly,
-    // with `*`, skips those checks.
+    // With `-keep=copy`, the operator overwrites rows of the source datacenter with ours. Naming no
+    // rows selects them all, but may be an oversight, so extra checks then guard the source's data.
+    // Selecting all rows explicitly, with `*`, skips those checks.
     let guards_source = settlement.keep == Side::Copy && names.is_empty();
-    // The error for a revoked token that was skipped. It is returned only if nothing else is left
-    // to resolve.
+    // The loop below skips tokens that were revoked here, because taking the source datacenter's
+    // version would make them valid again. This error tells the operator so, but only if no other
+    // conflicting row was selected.
     let mut skipped_token_error = None;
 
     for (scope, stream) in copies.streams() {
@@ -164,8 +165,8 @@ pub fn choose(
     }
 }
 
-/// Returns true if the source datacenter has deleted a conflicting row. In that case the source's
-/// state is the one stored here, and it has no such row.
+/// Returns true if the conflict over the row `id` arose because the source datacenter deleted the
+/// row, and replication then deleted it here too.
 fn is_deleted_by_source(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> bool {
     stored_side(conflict) == Side::Source && context.view.copied_row(id).is_none()
 }
@@ -214,8 +215,9 @@ fn unchosen_links(
         let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
-        // A `Replaced` policy or role does not differ any more, because replication has overwritten
-        // our version with the primary's.
+        // Skip a linked policy or role if the primary will have the same version as we do. Either
+        // replication has already overwritten our version with the primary's (`Replaced`), or the
+        // operator has chosen to write ours to the primary.
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
@@ -254,15 +256,17 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen_here) {
-        // Skip the epoch that we are still replicating, because its writes have just not reached us
-        // yet.
+        // `peer` has writes that we lack in this epoch (a stretch of one cluster's log between
+        // elections or restores). That is no error if we are still replicating this epoch, because
+        // its writes have just not reached us yet.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // `peer` has writes that we lack. Fail if they may include newer versions of the rows in
-        // `chosen`, because we would then write outdated rows to the source. We assume this of
-        // writes that `peer` has replicated from elsewhere. Writes that `peer` made itself count
-        // only if it also wrote one of our chosen rows, with no restore or recovery in between.
+        // `peer`, a third datacenter, has writes that we lack. Fail if they may have changed a row
+        // in `chosen`, because we would then overwrite that row in our source datacenter with an
+        // outdated version. Assume so if `peer` replicated those writes from elsewhere. If `peer`
+        // made them itself, fail only if it also wrote one of the rows in `chosen`, with no restore
+        // or recovery in between.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -301,9 +305,10 @@ pub fn check_source(
         else {
             continue;
         };
-        // If both rows name the same `write` as their last change, there is no later change to
-        // undo. Such rows can still differ, because a snapshot restore merges an ACL token that is
-        // in use with the snapshot's version, and does not record that as a write.
+        // If our version of the row and the source datacenter's name the same `write` as their last
+        // change, then the source has no newer change that we could overwrite. The two can still
+        // differ, because a snapshot restore merges an ACL token that is in use with the snapshot's
+        // version, and does not record that as a write.
         let has_same_version = stored_side(conflict) == Side::Copy
             && conflict
                 .other
@@ -440,8 +445,9 @@ enum WriteStage {
     DeleteTokens,
 }
 
-/// Builds the command with which the source datacenter stores each row in `batch`, and deletes the
-/// ids whose row is `None`.
+/// Builds the command for the datacenter that we replicate from, after an operator has resolved
+/// conflicts in favour of our versions. The command stores each row in `batch`, and deletes the ids
+/// whose row is `None`.
 fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     let mut put = Vec::new();
     let mut delete = Vec::new();
@@ -469,7 +475,9 @@ fn with_free_name(
     }
     // Our tables include the rows replicated from the primary, so they show which names it uses.
     let name_holder = context.view.acl().conflicting_row(acl_row);
-    // A holder of the name that is chosen too is replaced there by our version, or deleted.
+    // Another policy or role may have this name in the primary. That is no clash if the operator
+    // has selected that row too (it is in `chosen`), because the primary will then delete it, or
+    // replace it with our version.
     let is_name_free =
         name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id)));
     if is_name_free {

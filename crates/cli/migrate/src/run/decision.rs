@@ -183,7 +183,8 @@ pub(super) enum Halt {
     NotLastLeader(String),
     #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
     NoSnapshot,
-    /// The snapshot is verified, but not trusted.
+    /// The snapshot had every acknowledged write when Consul's leader was stopped. But Consul may
+    /// have run again since, and accepted more writes.
     #[error(
         "All of Consul's servers are stopped, and this command cannot tell whether they have run \
          since the snapshot. If none has, add -trust-snapshot. Otherwise start them again"
@@ -229,8 +230,9 @@ pub(super) fn check_undo(
     if stage == Stage::Complete || tribune_has_served {
         return Err(Halt::HasServed);
     }
-    // Once Tribune may have been told to serve, we need proof that its mode is unchanged. Only a
-    // server with a leader can give that, because others may be out of date.
+    // At `Stage::Switching`, Tribune may already have been told to accept writes, which an undo
+    // would lose. So require proof that its mode has not changed since the migration began. Only a
+    // server with a leader can prove that, because others may be out of date.
     let is_mode_unchanged = |report: &ModeReport| report.has_leader && report.index == mode_index;
     if stage == Stage::Switching && !report.is_some_and(is_mode_unchanged) {
         return Err(Halt::MayHaveServed);
@@ -321,8 +323,9 @@ fn is_snapshot_outdated(saved: &Saved, progress: &Progress, facts: &Facts) -> bo
     if has_running_follower {
         return true;
     }
-    // A leader that does not answer is no sign of new writes, because this command may have stopped
-    // it. No write can be lost here, since `after_consul_stopped` requires a verified snapshot.
+    // Keep the snapshot if Consul's leader does not answer, because this command may have stopped
+    // that leader itself. Keeping it is safe: Tribune is told to serve only with a snapshot that
+    // was found to be complete just before the leader's stop.
     let Some(raft) = &facts.raft else {
         return false;
     };
@@ -343,8 +346,9 @@ fn before_freeze(
     let votes = voting_followers.count() + 1;
     let quorum = raft.voters.len() / 2 + 1;
     let has_quorum = votes >= quorum;
-    // Without a quorum, the remaining followers may stop if `raft` comes from the recorded leader,
-    // the only server that is sure to have every committed write.
+    // Consul has lost its quorum, so finish freezing it by stopping the remaining followers. Do
+    // that only if the server to be left running was Consul's last leader. Any other server may
+    // lack committed writes, which would then be missing from the snapshot.
     if !has_quorum && progress.is_last_leader(raft) {
         return Step::StopFollowers(followers);
     }

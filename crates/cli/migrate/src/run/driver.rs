@@ -173,8 +173,8 @@ impl<'a> Driver<'a> {
         Ok(facts)
     }
 
-    /// Returns those of the `stopped` servers whose stop has not been announced, so that agents may
-    /// still send requests to them.
+    /// Returns those of the `stopped` Consul servers whose stop Tribune has not yet announced by
+    /// gossip. Client agents may still send requests to those servers.
     fn unannounced_stops(&mut self, mut stopped: Vec<String>) -> Vec<String> {
         // Forget a server that is no longer known to be stopped, so that its next stop is announced
         // to the agents again.
@@ -202,8 +202,9 @@ impl<'a> Driver<'a> {
             }
             Step::RecordLead(lead) => self.record_leader(lead).await,
             Step::StopFollowers(names) => {
-                // The reported gap counts from when Consul last had a quorum. This updates that
-                // time in memory, and the next save of the journal includes it.
+                // At the end, this command tells the operator how long writes were unavailable,
+                // counting from when Consul last had a quorum. Note that time now, before stopping
+                // the followers ends the quorum.
                 let has_quorum = facts.raft.as_ref().is_some_and(|raft| raft.is_leader);
                 if has_quorum {
                     self.journal.quorum_ms = wall_ms();

@@ -179,7 +179,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
-        // Requests to Tribune wait for no operator, so the default for manual steps is not used.
+        // Retry failed requests to Tribune for as long as `-timeout` allows. That flag has a longer
+        // default for steps that the operator performs by hand, but a request is not one of those.
         let is_manual = false;
         let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
         let consul_agent = routes.entry.clone();
@@ -289,8 +290,9 @@ async fn refuse_if_tribune_may_have_served(
     journal: &Journal,
     tribune: &Tribune,
 ) -> Result<(), Failure> {
-    // The journal alone may already show that Tribune has accepted no writes. So continue even if
-    // Tribune does not answer.
+    // If Tribune does not answer, print the error but do not fail yet. The migration's saved
+    // progress may show that Tribune was never told to accept writes, and then it is still safe to
+    // return to Consul.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text
@@ -307,8 +309,9 @@ async fn refuse_if_tribune_may_have_served(
     Ok(())
 }
 
-/// Fails unless Consul has a leader. If it has none although the journal shows no move, the
-/// operator may have named the wrong directory.
+/// Fails unless Consul has a leader. `-undo` calls this if it finds no saved progress of a
+/// migration in `-dir`. A missing leader then suggests that a migration did stop Consul's servers,
+/// and that the operator has named the wrong directory.
 async fn require_working_consul(consul_agent: &Client) -> Result<(), Failure> {
     consul::confirm_leader(consul_agent).await.map_err(|error| {
         Failure::text(format!(
@@ -332,7 +335,8 @@ async fn start_consul_servers(
     let began = Instant::now();
     let time_max = crate::timeout(flags, starts.is_manual())?;
     let switched_off = flags.list("stopped");
-    // The probe need not know the switched-off servers, because they are skipped whatever it finds.
+    // A server needs no start if it already runs, or if the operator has declared with `-stopped`
+    // that its machine is switched off.
     let needs_no_start =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {

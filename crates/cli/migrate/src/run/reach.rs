@@ -220,7 +220,8 @@ impl PortTests {
     }
 
     fn evidence_for(&self, agent: &str) -> Evidence {
-        // This command has itself connected from the agent's bind address.
+        // For an agent on this machine, this command has tried Tribune's ports itself, from the
+        // agent's bind address. That shows reliably whether the agent can reach those ports.
         if self.by_this_command.contains_key(agent) {
             return Evidence::Conclusive;
         }
@@ -231,7 +232,8 @@ impl PortTests {
         }
     }
 
-    /// Returns the agent's own test, or `None` if the agent was not asked or could not make one.
+    /// Returns the result of `agent`'s attempts to connect to the ports of Tribune's servers.
+    /// Returns `None` if the agent was not asked to try, or could not try.
     fn test_of(&self, agent: &str) -> Option<&PortTest> {
         self.by_agents.get(agent)?.as_ref().ok()
     }

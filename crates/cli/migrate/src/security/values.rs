@@ -159,8 +159,9 @@ fn describe_in_files(setting: &Setting, files: &Settings) -> String {
 }
 
 fn value_in_files(files: &Settings, key: &str) -> Json {
-    // Read the gossip key directly. `display::setting` shows every secret as the same placeholder,
-    // even one that is not set.
+    // `display::setting` shows every secret as the same placeholder, even one that is not set. The
+    // gossip key is the only secret that we compare, and we must know whether it is set, so read it
+    // directly.
     if key == GOSSIP_KEY_IN_FILES {
         return files.get(key);
     }

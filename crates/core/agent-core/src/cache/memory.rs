@@ -82,8 +82,9 @@ impl<Task> DnsMemory<Task> {
     ) -> Option<CachedDnsAnswer> {
         if let Some(topic) = view_topic(cache, query) {
             let found = cache.view(context, &topic, token)?;
-            // A view has no `age` while a server keeps it up to date. If it may be stale, let the
-            // caller ask a reachable server instead.
+            // `found` is the agent's local copy of the data. Its `age` is the time since it was
+            // last known to be current, or `None` while a server keeps it up to date. If the copy
+            // may be stale and a server is reachable, let the caller ask that server.
             let is_stale = found.age.is_some();
             if is_stale && context.is_connected {
                 return None;
@@ -169,8 +170,9 @@ impl<Task> DnsMemory<Task> {
             cache.permissions.keeps_answer(has_same_permissions)
         };
         if !keeps_old_answer {
-            // Drop an idle answer only here, and not while it is served during a server outage,
-            // when it could not be fetched again.
+            // Stop caching this query if no DNS client has used it for `IDLE_MAX`. This check is
+            // skipped while we keep an old answer through a server outage, because a client may
+            // need that answer again, and we could not fetch it.
             if followed.used_at + IDLE_MAX < now {
                 self.queries.remove(key);
                 return None;

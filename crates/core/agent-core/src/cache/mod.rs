@@ -87,11 +87,12 @@ impl ClientCache {
         have_changed
     }
 
-    /// True if an answer to the query `key` is cached, but was not computed from `found`, the
-    /// current content of the query's view.
+    /// True if the agent has cached an answer to the query `key`, but did not compute it from
+    /// `found`. `found` is the current content of the agent's continuously updated copy of the
+    /// queried data.
     ///
-    /// Such an answer must be refreshed, because it is the fallback in an outage if the view is
-    /// dropped, for example for growing too large.
+    /// The agent may drop that copy, for example if it grows too large. The cached answer is then
+    /// the fallback in an outage, so it must be kept fresh.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
@@ -116,8 +117,9 @@ impl ClientCache {
         let (Some(rows), Some(permissions)) = (rows, permissions) else {
             return self.answers.forget(&key);
         };
-        // The answer starts out as old as its view, and ages further from now on. A view without an
-        // `age` gets every change from a server, and so is current.
+        // The answer was computed from the agent's local copy of the data, so it starts out as old
+        // as that copy. The copy has no `age` while a server sends it every change, and then counts
+        // as current.
         let confirmed = Confirmation {
             at: context.now,
             age: found.age.unwrap_or_default(),
@@ -184,9 +186,9 @@ impl ClientCache {
                 only_token: None,
                 permissions,
             },
-            // Use only the views that a server has already filtered for the caller's token. Those
-            // contain nothing that the caller may not see, so `Permissions::All` just skips a
-            // second filtering.
+            // List only the cached services that a server has already approved for the caller's
+            // token. Those contain nothing that the caller may not see, so `Permissions::All` just
+            // skips a second filtering.
             _ => ServiceFilter {
                 only_token: Some(caller.digest()),
                 permissions: Permissions::All,

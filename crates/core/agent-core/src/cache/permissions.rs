@@ -193,10 +193,10 @@ impl PermissionCache {
 
     /// Returns a caller's cached permissions, and the time at which they become outdated.
     ///
-    /// Permissions are returned even after that time, because they are the fallback when no server
-    /// answers. The token may have been deleted meanwhile, so the fallback is limited to one day.
-    /// That day is measured up to the last message from a server, so that permissions do not run
-    /// out in the middle of an outage.
+    /// Outdated permissions are returned too, because they are the fallback when no server answers.
+    /// But the token may have been deleted meanwhile. So they are withheld once the agent hears
+    /// from a server more than a day after they became outdated. During an outage no server is
+    /// heard, so the fallback does not expire.
     fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
         let entry = self.entries.find(caller, |entry| Some(entry.clone()));
         let is_too_old_for_fallback = |fresh_until: Duration| context.has_expired(fresh_until);

@@ -123,7 +123,8 @@ pub enum WaitStep {
     Done,
 }
 
-/// Whether a server has confirmed in time that a view is up to date.
+/// Whether a server has confirmed that the agent's local copy of the queried data is up to date,
+/// before the read stopped waiting for that confirmation.
 #[derive(Clone, Copy)]
 enum Confirmation {
     Received,
@@ -137,11 +138,14 @@ pub struct ClientRead<'a> {
     /// The encoded query, including the token. It is the key under which the answer is cached.
     key: &'a Bytes,
     mode: ReadMode,
-    /// The topic and token under which the agent finds its view of this query's data. `None` if
-    /// this kind of query has no view.
+    /// The key under which the agent finds its continuously updated copy (its *view*) of the
+    /// queried data: what is queried, such as one service, and the caller's token. `None` if the
+    /// agent keeps no copies for this kind of query.
     view_key: Option<(FeedTopic, TokenId)>,
-    /// For a blocking query that waits on a view: the view's position in the servers' stream of
-    /// changes when the wait began. It reveals whether the view is replaced during the wait.
+    /// For a blocking query that waits on the agent's local copy of the data: the copy's position
+    /// in the servers' stream of changes when the wait began. It reveals whether the copy is
+    /// replaced during the wait. The query must then return, because indexes of the old and the new
+    /// copy cannot be compared.
     waits_from: Option<Position>,
     /// True if a server has not answered this read in time, but the request to it is still open. If
     /// the cache cannot answer either, the read then goes back to waiting for that server instead
@@ -189,9 +193,9 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            // If the query has been waiting on a view, that view has been dropped or become too
-            // old. Ending the wait early is harmless, because the client just sends its next
-            // blocking query.
+            // The agent has no usable local copy of the queried data. If this query was already
+            // waiting on a copy, the agent has just lost it, so end the wait. That is harmless,
+            // because the client just sends its next blocking query.
             let has_waited_on_view = self.waits_from.is_some();
             return if has_waited_on_view {
                 WaitStep::Done
@@ -209,9 +213,10 @@ impl<'a> ClientRead<'a> {
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // A server must take over the blocking query: either the data has changed and the
-            // client accepts no cached answer, or the view has no stream of changes to wait on. A
-            // stream that is merely interrupted by an outage still counts as followed.
+            // A server must take over the blocking query in two cases. Either the data has changed
+            // and the client accepts no cached answer, or the agent is not subscribed to changes of
+            // its local copy, and so would not notice any. A subscription that is only interrupted
+            // by an outage still counts.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -291,15 +296,17 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Returns the first step of a read that has a view, or `None` if it has none.
+    /// Decides how to begin a read that the agent's local copy of the data can serve: answer at
+    /// once, or first ask a server for missed changes. Returns `None` if there is no usable copy.
     fn start_with_view(&self, cache: &mut ClientCache, context: &CacheContext) -> Option<ReadStep> {
         let (topic, token) = self.view_key.as_ref()?;
         let found = cache.view(context, topic, token)?;
         Some(answer_or_confirm(context, topic, found))
     }
 
-    /// Returns the step that answers from the view, after a server was asked to confirm it. Returns
-    /// `None` if there is no view, or if it is too old.
+    /// Answers the read from the agent's local copy of the data, after a server was asked whether
+    /// that copy is up to date. `confirmation` says whether the server confirmed it. Returns `None`
+    /// if there is no copy, or if it is too old.
     fn use_view(
         &self,
         cache: &mut ClientCache,
@@ -311,13 +318,15 @@ impl<'a> ClientRead<'a> {
         // The age to report with the answer, or `None` if the data is current.
         let age = match confirmation {
             Confirmation::Received => None,
-            // The read accepts stale data, so it gets the view anyway, together with its age.
+            // No server has confirmed that the agent's local copy is up to date. The read accepts
+            // stale data, so serve the copy and report its age.
             Confirmation::Missing => Some(found.age.unwrap_or(context.heard.age(context.now))),
         };
         if age.is_some_and(|age| !cache.may_answer(age)) {
             return None;
         }
-        // An overloaded server may have turned away the view's stream of changes. Ask for it again.
+        // The agent is not subscribed to changes of this data, perhaps because an overloaded server
+        // turned it away. Try to subscribe again.
         if !found.is_followed {
             cache.views.want(context.now, topic.clone(), self.caller);
         }
@@ -417,16 +426,20 @@ impl<'a> ClientRead<'a> {
     }
 }
 
-/// True if a keeper's list of this age may be served. The configured limits, such as `max_stale`,
-/// apply to its age now. A fixed limit applies to the age that it had at the last message from a
-/// server, so that it does not run out during an outage.
+/// True if the agent may serve a list of service instances that it got from another client agent
+/// during an outage. `age` is the age of that list.
+///
+/// The list must be within the configured limits, such as `max_stale`. It must also have been at
+/// most a day old when this agent last heard from a server. Time since then does not count towards
+/// that day, so that a long outage does not make the list expire.
 fn is_list_usable(cache: &ClientCache, context: &CacheContext, age: Duration) -> bool {
     let listed_at = context.now.saturating_sub(age);
     cache.may_answer(age) && !context.has_expired(listed_at)
 }
 
-/// Returns the first step of a read that has a view: answer from the view if it is known to be
-/// current, and otherwise ask a server for the changes that it may have missed.
+/// Decides how to begin a read for which the agent has a local copy of the data, `found`. If the
+/// copy is known to be current, it answers the read. Otherwise, a server is first asked for the
+/// changes that the copy may have missed.
 fn answer_or_confirm(context: &CacheContext, topic: &FeedTopic, found: Found) -> ReadStep {
     if is_known_current(context, &found) {
         return ReadStep::FromView(found, None);

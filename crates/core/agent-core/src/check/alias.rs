@@ -59,15 +59,18 @@ pub(crate) fn follow(state: &mut State) {
             run::follow(state, &id, status, output);
         }
     }
-    // Keep only the postponed targets. If we also kept the services that changed again during the
-    // loop, alias checks that form a cycle could trigger each other forever.
+    // The services in `postponed` stay due, because one of their alias checks must be written to
+    // the catalog before it is recomputed. Drop the services that became due again during the loop,
+    // or alias checks that form a cycle could trigger each other forever.
     state.checks.aliases.due = postponed;
 }
 
-/// Returns true if the alias check `id` must be written to the catalog as it is, before its status
-/// is recomputed. That applies to a critical check with a pending write, if the service `target`
-/// that it mirrors is not registered. Recomputing it first would overwrite the output with which it
-/// was registered.
+/// Returns true if the alias check `id` must be written to the catalog before it is recomputed.
+/// That applies to a critical check with a pending write, if the service `target` that it mirrors
+/// is not registered.
+///
+/// In Consul, the check first appears in the catalog with the output that it was registered with.
+/// Recomputing it would replace that output with a message about the missing service.
 fn must_postpone(state: &State, target: &ServiceId, id: &CheckId) -> bool {
     let is_critical = state
         .checks

@@ -46,8 +46,8 @@ pub(crate) struct Flap {
     millipoints: u64,
     /// When the check's status last changed.
     changed_at: Duration,
-    /// True while the check counts as flapping, which keeps its reported status from improving.
-    /// `changed` sets this, and `run::on_reuse` clears it.
+    /// True while the check counts as flapping, which keeps its reported status from improving. It
+    /// is set when the score gets too high, and cleared once the score has decayed enough.
     pub is_held: bool,
 }
 
@@ -122,9 +122,9 @@ fn time_until(mut millipoints: u64, goal: u64, half_life: Duration) -> Duration 
         time_ms += half_life_ms;
     }
     if millipoints > goal {
-        // Add the rest of a half-life. Within one, the penalty is taken to fall in a straight line
-        // by half its value, so losing `excess` takes `excess / (millipoints / 2)` of the
-        // half-life.
+        // Less than one half-life remains. Approximate the decay in that time by a straight line,
+        // on which the penalty falls by `millipoints / 2` per half-life. Add the time that it takes
+        // to fall to `goal` at that rate.
         let excess = u128::from(millipoints - goal);
         time_ms += (2 * half_life_ms * excess).div_ceil(u128::from(millipoints));
     }

@@ -49,8 +49,8 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
             continue;
         }
         unknown.insert(id.clone());
-        // Hold back an early first run. `on_catalog` later brings forward the runs of those checks
-        // that the catalog has no status for.
+        // Do not run this check before the agent has been up for `UPTIME_MIN`. The check may
+        // connect to one of the agent's own ports, which may not be open yet.
         let timer = Timer::Run(id.clone());
         if let Some(due) = state.schedule.timers.get(&timer) {
             state.schedule.timers.set(timer, due.max(UPTIME_MIN));
@@ -139,9 +139,9 @@ pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
-    // Writes to the catalog can resume once every check in `unknown` has had its first result.
-    // Remove checks with a result from the front of the set. Stop at the first check without one,
-    // because a single such check already means that we must keep waiting.
+    // `unknown` holds the checks that still need a first result. Remove those that have one from
+    // the front of the set. Stop at the first check without a result, because one is enough to keep
+    // us waiting.
     while let Some(id) = unknown.first()
         && !state.checks.get(id).is_some_and(lacks_result)
     {

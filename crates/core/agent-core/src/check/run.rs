@@ -315,8 +315,9 @@ fn judge_probe(state: &mut State, id: &CheckId, found: &CheckStatus, output: Str
 
     let counts_towards_removal = is_failure(found) && judged == CheckStatus::Critical;
     on_judged(state, id, found, judged, output);
-    // A change of output alone normally reaches the catalog only after a delay. Write a changed
-    // note about a mesh proxy at once, so that operators see it promptly.
+    // A mesh proxy's check output can end with a note on what is wrong with the proxy's
+    // configuration. New output normally reaches the catalog only after a delay. If the note has
+    // changed, write it at once, so that operators see it promptly.
     if has_proxy_note_changed {
         state.check_changed(id);
     }
@@ -388,8 +389,9 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
         return;
     }
     if has_probe(check) {
-        // The service may have recovered since the last run, so the next result decides. If a probe
-        // is already under way, `on_due` starts no other, and that probe's result decides.
+        // The service may have recovered since the check last ran. So run the check once more, and
+        // remove the service only if that run fails too. If a run is already under way, `on_due`
+        // starts no other, and that run counts instead.
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);

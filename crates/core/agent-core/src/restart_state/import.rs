@@ -115,8 +115,8 @@ impl Import {
 }
 
 struct MergedServices {
-    /// The new services that did not replace one of Tribune's with the same id. All their checks
-    /// are imported with them, even those that are not new.
+    /// The services that this import from Consul's agent adds, and that Tribune did not have. All
+    /// their checks are imported with them, even those that an earlier import has already seen.
     first_seen: SortedSet<ServiceId>,
     /// The services from an earlier import that have since been deregistered in Tribune. This
     /// import skips them.
@@ -164,8 +164,9 @@ fn merge_checks(
     let mut deregistered = Vec::new();
     for check in checks {
         let id = CheckId::from(check.definition.check_id.as_str());
-        // If this import adds the check's service, take even an old check, so that the service does
-        // not lack its checks.
+        // Normally, import only the checks that were registered with Consul's agent since the last
+        // import. But if we are adding a service that Tribune did not have, import all its checks,
+        // so that it does not end up without them.
         if check.is_new || first_seen_services.contains(&check.service) {
             saved.states.remove(&id);
             let persisted = persisted_check(check, saved);

@@ -110,8 +110,8 @@ pub(crate) struct Journal {
     pub put: u64,
     /// The number of queued changes that are on disk. It catches up with `put`.
     pub saved: u64,
-    /// The value of `put` when the current write to the journal began, or `None` if no write is in
-    /// progress. When the write succeeds, `saved` takes this value.
+    /// How many of the changes queued so far will be on disk once the current write to the file
+    /// succeeds. `None` if no write is in progress.
     changes_being_saved: Option<u64>,
     size: FileSize,
     /// False if the next save must rewrite the whole file, as at the start and after a failure.
@@ -125,8 +125,9 @@ struct FileSize {
     bytes: usize,
     /// The length of the file right after it was last rewritten from scratch.
     rewritten_bytes: usize,
-    /// The bytes appended for new services and checks since the last rewrite, which count as live.
-    /// A deregistration resets the count, because it may have made some of them obsolete.
+    /// The bytes appended for new services and checks since the file was last rewritten. A rewrite
+    /// would keep that data, so this growth is no reason for one. A deregistration resets the
+    /// count, because it may have made some of the data obsolete.
     added_bytes: usize,
 }
 

@@ -49,8 +49,9 @@ const LEADERLESS_LONGEST: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Connections {
     servers: BTreeSet<SocketAddr>,
-    /// The servers that have failed in the present search. Other servers are dialled first. The set
-    /// is emptied when a connection opens, or when a failed attempt ends the search.
+    /// The servers that have failed since the agent began to look for one to connect to. Other
+    /// servers are dialled first. The set is emptied when a connection opens, or when the agent
+    /// stops looking.
     failed: BTreeSet<SocketAddr>,
     last_connection_id: u64,
     /// The connection that gets the requests.
@@ -162,8 +163,8 @@ impl Connections {
         self.next_dial_at = now;
     }
 
-    /// Records whether the current server has a leader. Once it has had none for too long, each
-    /// such call makes the agent dial another server, even if it had decided to stay.
+    /// Records whether the current server has a leader. If that server has had no leader for too
+    /// long, the agent tries to connect to another one.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
             self.leaderless_since = None;
@@ -277,7 +278,8 @@ impl Connections {
         ClosedConnection::Other
     }
 
-    /// Records that the current connection, to `address`, has closed, and starts a search.
+    /// Records that the current connection, to `address`, has closed, and makes the agent dial a
+    /// server at once.
     fn note_lost_server(&mut self, now: Duration, address: SocketAddr) {
         // Connections to another datacenter are relayed by a local server. The relay may have
         // closed this one, so the remote server is not marked as failed.
@@ -285,9 +287,9 @@ impl Connections {
             self.failed.insert(address);
         }
         self.next_dial_at = now;
-        // `leaderless_since` stays set, so that `connected` doubles the wait for a leader on
-        // the next server. The whole cluster may lack a leader, and frequent switching would
-        // not help then.
+        // Reset `wants_other_server`, but not `leaderless_since`. If the lost server had no leader,
+        // the agent then gives the next server twice as long to find one. The whole cluster may
+        // lack a leader, and frequent switching would not help then.
         self.wants_other_server = false;
     }
 

@@ -374,9 +374,9 @@ impl<W> ServerRequests<W> {
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
         // `attempts` counts the sends that may have taken effect. This server did not carry out the
-        // request, so subtract its attempt. Do not subtract if no other server is working on the
-        // request: `answered` then runs, and expects `attempts` to include the attempt that is
-        // being answered.
+        // request, so subtract its attempt if another server is still working on the request.
+        // Otherwise this reply is the final answer, and `answered` itself discounts the attempt
+        // that is being answered.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.attempts -= 1;
         }
@@ -419,8 +419,9 @@ impl<W> ServerRequests<W> {
         self.tick(now);
     }
 
-    /// Sends the requests that a new connection takes over. `was_suspected` is true if the previous
-    /// server seemed unhealthy.
+    /// Sends the blocking queries, and the requests that no server is working on, over a newly
+    /// opened connection. If the previous server seemed unhealthy (`was_suspected`), its other
+    /// unanswered requests are sent too, unless they must never be sent twice.
     fn send_on_new_connection(&mut self, now: Duration, was_suspected: bool) {
         let mut to_send = Vec::new();
         for (number, request) in &mut self.requests {

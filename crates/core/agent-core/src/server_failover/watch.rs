@@ -192,8 +192,9 @@ impl ServerWatch {
     /// Starts the pause that must pass before the agent switches servers again. `began_at` is the
     /// start of the unanswered request that has caused the current switch.
     fn start_backoff(&mut self, now: Duration, began_at: Duration) {
-        // A request that began after the previous pause had ended is a new problem, so start again
-        // with the shortest pause.
+        // The pause between switches of server doubles while requests keep going unanswered. But if
+        // the unanswered request began after the previous pause had ended, treat it as a separate
+        // incident, and start again with the shortest pause.
         let is_new_problem = began_at >= self.backoff_ends_at;
         if is_new_problem {
             self.next_backoff = UNFINISHED_FIRST;

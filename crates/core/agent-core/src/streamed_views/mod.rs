@@ -76,8 +76,9 @@ pub struct Found {
     /// The time since the cached `content` was last known to be up to date. It is `None` while a
     /// server is streaming every change to the agent.
     pub age: Option<Duration>,
-    /// True if a blocking query can wait on this view, instead of being sent to a server. That
-    /// needs both the view's stream and the reading token's stream.
+    /// True if a blocking query can wait on this cached data, instead of being sent to a server.
+    /// For that, the agent must be subscribed to two streams from a server: one with changes to the
+    /// data, and one with changes to the caller's ACL token.
     ///
     /// This is false if an overloaded server has turned either stream away. It stays true while no
     /// server is reachable, because the streams resume when the agent reconnects.
@@ -244,7 +245,8 @@ impl Views {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        // A service has one view for each scope. Those views are adjacent in the map, and
+        // The agent caches a service once for each `Scope`, which is the cluster and the ACL
+        // permissions with which it was read. Those copies are adjacent in the map, and
         // `Scope::default()` sorts before them all.
         let from_topic_on = self
             .views

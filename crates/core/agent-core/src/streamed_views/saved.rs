@@ -78,7 +78,8 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
             id: *id,
             position: token.position,
             expires_ms: token.expires_ms,
-            // `Stream::age` is `None` while a server keeps the stream up to date.
+            // While a server keeps the token up to date, its stream has no age. Save `live_age`
+            // then, the time since that server's last message.
             age: token.stream.age(now).unwrap_or(live_age),
             topics,
         });
@@ -167,8 +168,9 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// The data is skipped if it is older than `age_max`, or if none of the ACL tokens that were
 /// restored before it may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
-    // `SavedView` has no field for the scope, so take it from the saved stream position. A position
-    // that a server has sent includes the scope, so the default is only a fallback.
+    // The cache key includes the data's scope: the cluster and the ACL permissions with which it
+    // was read. `SavedView` has no field for that, but every stream position from a server includes
+    // it, so the default is only a fallback.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache

@@ -74,9 +74,10 @@ impl Token {
         let Some(changed_at) = view.changed_at else {
             return true;
         };
-        // The data in `view` has changed since the agent started. The token's secret (`caller`) is
-        // not saved on disk, so a token without one was restored from disk, and was last verified
-        // before the start. It may have been revoked since, so it must not see the changed data.
+        // The cached data has changed since the agent started. Only a hash of each token is saved
+        // on disk, so a token without its secret (`caller`) was restored from there, and was last
+        // verified before the start. It may have been revoked since, so it must not see the changed
+        // data.
         let is_from_disk = self.caller.is_none();
         !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }
