@@ -65,8 +65,8 @@ impl View {
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
         // For the list of services and for checks by state, Consul reports an index that ignores
-        // changes to nodes, and so can be lower than `index`. Report that index to clients that do
-        // not block.
+        // changes to nodes, and so can be lower than `index`. The HTTP API reports that lower index
+        // too, unless a blocking query needs `index` to show that something has changed.
         let index_without_wait = match query {
             Query::Catalog(query) => {
                 catalog::index_without_wait(&self.tables.catalog, query, index).max(index_min)

@@ -55,13 +55,13 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// A write with a sequence number up to and including this one is treated as a duplicate. Two
-    /// things raise the number:
+    /// The sequence number up to which, inclusive, the writes of this agent process are treated as
+    /// duplicates. It rises in two cases:
     ///
-    /// - The process reports it, as a promise not to send those writes again.
-    /// - `dropped` grows too long, and its first range is merged into this number. A much delayed
-    ///   write may then be refused although it was never applied, which is safer than applying a
-    ///   write twice.
+    /// - The agent promises not to send its writes up to some number again.
+    /// - The list `dropped`, which holds ranges of applied writes, grows too long. Its first range
+    ///   is then removed, and this number rises to the end of that range. A much delayed write may
+    ///   then be refused although it was never applied, which is safer than applying a write twice.
     answered: u64,
     /// The log position of the last write that this agent process has sent. When the servers track
     /// too many processes, they use it to forget those that have been idle longest.
@@ -110,8 +110,9 @@ impl WriteResults {
         let process = self.processes.entry(id).or_default();
         process.last_write = at;
         process.answered = process.answered.max(promised);
-        // Free only what the process has promised not to retry. `process.answered` can be higher,
-        // because an overflow of `dropped` raises it without such a promise.
+        // The agent has promised not to retry its writes up to the sequence number `promised`, so
+        // free the records of those writes. Do not free up to `process.answered`: that number can
+        // rise without a promise, so it may cover writes that the agent will still retry.
         process.dropped.retain(|(_, last)| *last > promised);
         self.remove_through(id, promised);
         if self.processes.len() > PROCESSES_MAX {

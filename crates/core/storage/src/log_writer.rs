@@ -44,8 +44,8 @@ pub enum LogEvent {
     /// has removed the log files, no batch is accepted until they are put back.
     AppendWaits(Obstacle),
     /// Reports whether disk space is low, which means that there is no room for the file that
-    /// reserves space for an emergency. After the log files were removed, this event also says that
-    /// they are back.
+    /// reserves space for an emergency. The writer also sends this event when an operator has put
+    /// back log files that were moved away by mistake.
     Space { is_low: bool },
 }
 
@@ -80,10 +80,10 @@ pub struct LogWriter<D: Disk> {
     prefill: Option<SegmentPlan>,
     /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
-    /// Until this time, an append is not followed by upkeep: preparing the next log file, and
-    /// recreating the file that reserves emergency disk space. Upkeep is likely to fail on a full
-    /// disk, and a busy server would repeat it after every append. `time_out` needs no such pause,
-    /// because `wait_max` already spaces out its calls.
+    /// After an append, the writer normally prepares the next log file, and recreates the file that
+    /// reserves emergency disk space. It skips both tasks until this time, which is set when disk
+    /// space is low or preparing a file has failed. Otherwise, a busy server with a full disk would
+    /// repeat the failing work after every append.
     upkeep_paused_until: Duration,
     /// True if `LogWriter::time_out` has run the upkeep of an idle log since the last job.
     is_idle: bool,
@@ -245,8 +245,9 @@ impl<D: Disk> LogWriter<D> {
             return;
         }
         self.is_removed = is_removed;
-        // The consensus code looks only at the latest event, so a `Space` event also tells it that
-        // the files are back and the log is writable again.
+        // Tell the consensus code that the log's files have gone missing, or have been put back.
+        // The second case needs no event of its own: the consensus code looks only at the latest
+        // event, and takes a `Space` event to mean that the log is writable.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {

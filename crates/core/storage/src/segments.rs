@@ -122,8 +122,9 @@ impl Segments {
         } else {
             self.active.number + 1
         };
-        // The prepared segment already has the next number, so it cannot replace the active one. It
-        // stays prepared in that case, because it still follows the replacement.
+        // The segment file that was prepared in advance is numbered to follow the active segment.
+        // When an empty active segment is only being swapped for a larger file of the same number,
+        // leave the prepared one for later.
         let prepared = if replaces_active {
             None
         } else {
@@ -137,7 +138,8 @@ impl Segments {
         let previous = std::mem::replace(&mut self.active, next);
         if !replaces_active {
             self.older.push_back(previous);
-            // If the prepared segment was too small, the new file has taken its number.
+            // If the segment that was prepared in advance was too small, `create_numbered` has just
+            // replaced its file with a larger one. So forget the prepared segment.
             self.prepared = None;
         }
         Ok(())

@@ -281,7 +281,8 @@ fn who_ignores(
     let mut affects_envoy = false;
     for (position, mut mesh) in mesh_variations(fixture, pointer).into_iter().enumerate() {
         let is_plain_mesh = position == 0;
-        // The outcome of the plain mesh is already known, so do not compute it again.
+        // The first variation is the unmodified test mesh. The caller has already computed its
+        // proxy configurations (`plain`), so do not compute them again.
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
         // Compare with the proxy configurations from before the field is set. If this variation of
         // the mesh is invalid without the field, use those of the unmodified mesh (`plain`).
@@ -295,9 +296,10 @@ fn who_ignores(
                     .iter()
                     .filter(|warning| !old.warnings.contains(warning))
             };
-            // A new warning counts as an effect, because it tells the user that the field is
-            // ignored. A warning that starts with `ONLY_ENVOY` says that only Envoy honours the
-            // field, so it does not excuse Envoy.
+            // A proxy passes the test if setting the field changes its configuration, or causes a
+            // new warning that tells the user that the field is ignored. A warning that starts with
+            // `ONLY_ENVOY` claims that Envoy honours the field, so it counts only for Tribune's own
+            // proxy.
             affects_own_proxy |=
                 new.for_own_proxy != old.for_own_proxy || new_warnings().count() > 0;
             affects_envoy |= new.for_envoy != old.for_envoy

@@ -254,9 +254,10 @@ impl Pool {
                 .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
         let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let has_no_usable_instance = selection.targets().next().is_none();
-        // Let a reconnected xDS client keep its old endpoints while the agents of the instances may
-        // be restarting. This applies only to the first lists of instances (`is_doubtful`).
-        // Afterwards, `Selection` knows the previous instances and has its own grace period.
+        // If no instance is usable but their agents may just be restarting, let a reconnected xDS
+        // client keep its old endpoints for a while. This is needed only until the first
+        // trustworthy list of instances arrives. From then on, `Selection` remembers the previous
+        // instances and keeps them in use during such a restart.
         let has_had_no_trusted_list = self.is_doubtful();
         if has_had_no_trusted_list && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);

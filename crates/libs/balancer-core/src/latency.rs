@@ -126,8 +126,9 @@ fn bucket_of(time: Duration) -> usize {
 /// Returns the exclusive upper bound of a histogram bucket. For example, bucket 26 counts the
 /// response times from 40 µs up to 44 µs, so this returns 44 µs for it.
 fn end_of(bucket: usize) -> Duration {
-    // A bucket ends where the next one starts, so solve the formula of `bucket_of` for `us`. From 8
-    // µs on, its term `us / width_us` is between 8 and 15, which adds one to the quotient below.
+    // A bucket ends where the next one starts, so compute the start of the next bucket. The first
+    // two groups of eight buckets are 1 µs wide, and the width doubles with each further group. So
+    // the number of doublings is one less than the group's number, counted from 0.
     let next_bucket = u64::try_from(bucket).unwrap_or_default() + 1;
     let doublings = (next_bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
     let width_us = 1_u64 << doublings;

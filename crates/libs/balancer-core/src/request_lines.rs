@@ -198,8 +198,11 @@ impl RequestLines {
         }
     }
 
-    /// Inspects one header line. Sets `owes_empty_expect` if `encode` must insert an empty `Expect`
-    /// header after this line, and updates `after_headers`.
+    /// Inspects one header line of a request, and records what it says about the bytes after the
+    /// headers, such as the length of the body.
+    ///
+    /// In a proxy, `Expect: 100-continue` also makes `encode` insert an empty `Expect` header. That
+    /// keeps hyper from sending `100 Continue` before the service instance has asked for the body.
     fn inspect_header(&mut self, line: &[u8], is_truncated: bool) {
         // This function only handles `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade`,
         // so most other headers can be skipped by their first letter.

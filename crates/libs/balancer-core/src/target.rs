@@ -422,7 +422,8 @@ impl Target {
         let [p50, p99] = statistics.latencies.p50_and_p99(now).map(Into::into);
         let gets_requests = out.is_empty();
         let is_drained_out = self.instance.is_drained && !gets_requests;
-        // For an instance with a critical check, `Selection::status` fills this time in.
+        // `out_for` is how long the instance has been getting no requests. This method does not
+        // know of critical health checks, so `Selection::status` sets the value in that case.
         let out_for = if is_ejected || is_drained_out {
             self.out_for(now)
         } else {

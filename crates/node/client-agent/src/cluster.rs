@@ -236,9 +236,10 @@ impl Cluster for ClientAgent {
                     ..write.clone()
                 })
             };
-            // A server rejects a write that it cannot decode with `UnknownRequest`, and does not
-            // apply it. So a write takes up to three forms, for ever older servers: with its note
-            // (the writer's address and reason), without the note, and without its token too.
+            // An older server rejects a write that it cannot decode with `UnknownRequest`, and does
+            // not apply it. So first send the write with its note (the writer's address and
+            // reason), and after such a rejection without the note. If the server is too old even
+            // to know ACL tokens, `with_token` then sends the write anonymously.
             let outcome_with_note = if write.note.is_some() {
                 Some(send(write.clone()).await)
             } else {
@@ -298,8 +299,9 @@ impl Cluster for ClientAgent {
             let kind = request_kind(&call);
             let is_internal = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
             self.link.check_rate(!is_internal)?;
-            // A call needs no anonymous retry, because every server version that supports
-            // `AgentWork::Call` also supports ACL tokens.
+            // Some requests are repeated without their ACL token if the server is too old to decode
+            // tokens. This one need not be, because every server version that supports
+            // `AgentWork::Call` also supports tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
             // Like a write, a call may use the whole queue of pending requests.
             self.link.admit(Priority::Write, work.len())?;

@@ -162,7 +162,9 @@ impl Federation {
     /// Returns the client for a datacenter other than this agent's own, opening a link if needed.
     pub async fn remote(self: &Arc<Self>, name: &str) -> Result<Arc<ClientAgent>, ClusterError> {
         let name = name.to_lowercase();
-        // A link without servers is not reused as it is, so that `usable` decides about it below.
+        // Reuse the existing link to that datacenter only if it has server addresses. Otherwise,
+        // look the datacenter up again below, which either supplies addresses or returns the
+        // appropriate error.
         if let Some(link) = self.links().get_mut(&name)
             && !link.servers.borrow().servers.is_empty()
         {

@@ -222,15 +222,19 @@ impl ClientAgent {
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), write_if_owner)
                 .await;
-        // An older server does not know `WriteIfOwner`. `WriteOf` also carries `origin`, but its
-        // receiver cannot reply that another datacenter has become the primary.
+        // An older server cannot decode `WriteIfOwner`, so fall back to the older message
+        // `WriteOf`. That still carries `origin`, the id by which servers recognise a repeated
+        // write. The drawback is that the server cannot reply that another datacenter has become
+        // the primary.
         if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
             let write_of = |command, write| AgentWork::WriteOf(origin, command, write);
             outcome =
                 cluster::write_command(&self.link, command.clone(), write.clone(), write_of).await;
         }
-        // A server that does not know forwarded writes gets an ordinary write of this agent. That
-        // has no `origin`, so the server cannot recognise a retry through another server.
+        // If the server is too old to accept a write on behalf of another agent, send the write as
+        // this agent's own. It then lacks the id that the other agent gave it (`origin`). So if
+        // that agent retries through a different server, the retry is not recognised as a
+        // duplicate.
         match outcome {
             Err(ClusterError::UnknownRequest) => self.propose(command, write).await,
             outcome => outcome,

@@ -193,8 +193,9 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
 enum WaitEnd {
     /// The agent waited at a server, and this is the result of that request.
     ServerAnswered(RowsResult),
-    /// The wait has produced no answer, so the current one must be read. That is so after a wait
-    /// on a view, after a timeout, and when the agent is stopping.
+    /// The wait has produced no answer, so the current one must still be read. This happens after a
+    /// timeout, when the agent is stopping, and when the agent has only watched its local copy of
+    /// the data for a change.
     ReadCurrent,
 }
 
@@ -276,8 +277,9 @@ impl Reading<'_> {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
                 },
-                // An answer from a possibly stale view reports the view's age, which differs for
-                // every read, so the answer cannot be shared.
+                // The agent's local copy of the data (`view`) may be stale, so the answer reports
+                // the copy's age. That age differs for every read, so identical queries cannot
+                // share one cached answer.
                 ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
                     Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
@@ -307,8 +309,9 @@ impl Reading<'_> {
                         Some(wait_max) => timeout(wait_max, &mut request).await.ok(),
                         None => Some(request.as_mut().await),
                     };
-                    // `ClientRead` relies on `is_pending` to know whether it may choose `AskServer`
-                    // again, since a finished request must not be awaited a second time.
+                    // Each `AskServer` step awaits the same future, `request`, which must not be
+                    // polled after it has finished. So tell the state machine that chooses the
+                    // steps whether the future is still pending.
                     let is_pending = answered.is_none();
                     server_error = match answered {
                         // A server that is too slow is reported like an unreachable one.

@@ -41,8 +41,9 @@ const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
 /// The memory for shared answers that were computed from views, including their encoded forms.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
-/// A shared answer and its JSON are estimated to take this many times the memory of the view's
-/// rows.
+/// The agent caches the answers that it computes from its local copies of server data. A cached
+/// answer and its JSON are estimated to take this many times the memory of the rows in the local
+/// copy.
 const ENCODED_FACTOR: usize = 4;
 /// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
@@ -51,8 +52,9 @@ const ANSWER_FIXED_BYTES: usize = 4 << 10;
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the agent saves its views to disk while they keep changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the agent saves unchanged views. The file records when they were last known to be
-/// current, so without these saves they would look too old after a restart.
+/// How often the agent saves its local copies of server data to disk even if they have not changed.
+/// The saved file records when each copy was last known to be current, so without these saves the
+/// copies would look too old after a restart.
 const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
@@ -173,8 +175,9 @@ impl CacheStore {
         }
     }
 
-    /// Computes a new answer from the view `found`, which may be stale, and keeps the fallback
-    /// answer in step with it. For an up-to-date view, prefer `shared_answer`.
+    /// Computes a new answer from `found`, the agent's possibly stale local copy of the queried
+    /// data. If an older answer to this query is cached for use during a server outage, the new
+    /// answer replaces it. For an up-to-date copy, prefer `shared_answer`.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         // The query's filter expression has been applied. Free its compiled form, which is large
@@ -184,8 +187,10 @@ impl CacheStore {
         Some(answer)
     }
 
-    /// Replaces the query's fallback answer for outages if that came from another version of the
-    /// view `found`, so that the fallback matches what clients have last seen.
+    /// The agent caches the last answer to a query, as a fallback for server outages. This replaces
+    /// that cached answer with `answer`, so that the fallback matches what clients have last seen.
+    /// It does nothing if no answer is cached, or if the cached one was already computed from the
+    /// data in `found`.
     fn refresh_fallback(&self, found: &Found, query: &Query, caller: &Caller, answer: &Answer) {
         let key = encode_query(query, caller);
         if self.lock().cache.is_outdated(&key, found) {
@@ -198,9 +203,11 @@ impl CacheStore {
         }
     }
 
-    /// Answers a query from the view `found`, which is known to be up to date. Identical queries
-    /// share one answer until the view changes. No permissions are checked here: the answer depends
-    /// only on the view and the query, and `caller` only identifies the fallback answer.
+    /// Answers a query from `found`, the agent's up-to-date local copy of the queried data.
+    /// Identical queries share one answer until that copy changes.
+    ///
+    /// No permissions are checked here. `caller` is needed only to update the answer that the agent
+    /// keeps for this caller in case of a server outage.
     pub fn shared_answer(
         &self,
         found: &Found,
@@ -330,8 +337,8 @@ impl CacheStore {
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
             let ((access_revision, data_revision), now) = self.step(|state, context| {
-                // Keep unused views while no server is reachable, because they could not be fetched
-                // again.
+                // Drop the local copies of server data that nobody reads. Keep them while no server
+                // is reachable, because they could not be fetched again.
                 if context.is_connected {
                     state.cache.views.sweep(context.now);
                 }

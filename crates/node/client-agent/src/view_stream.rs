@@ -114,10 +114,11 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // Date the batch by the server's last message, and not by the clock: on a busy
-                // machine, this task may run long after the batch arrived. The cache withholds data
-                // from an ACL token that was last confirmed long before the data arrived, as it may
-                // have been revoked since. So a late date would lock out valid tokens.
+                // Record the time of the server's last message as the arrival time of these
+                // changes. The current time could be much later on a busy machine, and that could
+                // lock out valid ACL tokens. If a server last confirmed a token long before some
+                // data arrived, the cache withholds that data, because the token may have been
+                // revoked in between.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

@@ -282,8 +282,9 @@ impl Scan {
         while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
             if is_past_end_of_log {
                 // The writer does not skip segments, so a frame after an empty segment is not part
-                // of the log. If its header shows that synced data was lost, `synced_past` below
-                // finds that, and recovery fails.
+                // of the log. Each frame's header records how far the log had been synced. If that
+                // lies beyond the end of the log as read so far, data was lost, and the
+                // `synced_past` check below fails the recovery.
                 break;
             }
             offset = self.accept_frame(&mut segment, &header, entries, file, offset)?;
@@ -411,8 +412,10 @@ impl Scan {
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
         }
-        // `meta.synced` is where the log ended when this frame was written. If that is further on
-        // in the previous frame's segment, frames were lost there, so report that place.
+        // This frame does not follow the last one that was read, so choose the position to name in
+        // the error. `meta.synced` is where the log ended when this frame was written, and
+        // `self.end` is where the last frame ends. If `meta.synced` lies later in the same file,
+        // the frames between the two were lost, so name `self.end`.
         let is_gap_after_last_frame =
             meta.synced.segment == self.end.segment && meta.synced > self.end;
         let (file, offset) = if is_gap_after_last_frame {

@@ -382,8 +382,9 @@ impl<D: Disk> Wal<D> {
         }
         let released = self.ballast.release(&mut self.disk);
         let has_freed_space = released.map_err(|error| self.fail(&error))?;
-        // There is no second try if the reserve was already gone, even if `erase_frame` has only
-        // just deleted it. The caller may repeat the batch.
+        // The disk is full, and the file that reserves emergency space was already gone, so no
+        // space was freed for a second write. Report the full disk. The caller may retry the batch
+        // later.
         if !has_freed_space {
             return Err(AppendError::Full);
         }

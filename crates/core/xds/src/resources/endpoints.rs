@@ -33,8 +33,8 @@ pub(super) struct Endpoints {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     /// True if the instance is reported to Envoy as degraded, so that Envoy avoids it as long as
-    /// any failover destination has a healthy instance. This is how a sidecar or gateway is told
-    /// about `is_agent_away`. Other clients only see the lower priority.
+    /// any failover destination has a healthy instance. It is set only for sidecars and gateways,
+    /// when the instance's own agent seems to be unreachable or restarting.
     is_degraded: bool,
     /// True if the instance is not healthy in the catalog, but probably only because its agent is
     /// unreachable or restarting. When a service has no healthy instance left, such instances are

@@ -477,12 +477,11 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true if the listener tells its sites apart by their TLS server name (SNI), as that of a
-/// terminating gateway does. The listener's role does not show this, because it is `Inbound` for
-/// sidecars too.
+/// Returns true if the listener chooses among the services behind it (its `sites`) by TLS server
+/// name (SNI), as a terminating gateway does. The listener's role does not show this, because it is
+/// `Inbound` for sidecars too.
 ///
-/// The result is also true for a listener without sites. That one gets the label "default" and an
-/// empty default chain.
+/// The result is also true if `sites` is empty, since no service then lacks a server name.
 fn selects_site_by_sni(listener: &Listener) -> bool {
     listener
         .sites

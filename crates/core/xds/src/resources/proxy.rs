@@ -155,8 +155,10 @@ impl Clusters<'_> {
                 ..plain
             };
             tls::verify_host_names(&mut cluster, target);
-            // Traffic that leaves the mesh has passed the proxy's inbound listener, which enforces
-            // `MaxInboundConnections`. Envoy's default circuit breakers would add a second limit.
+            // When a sidecar forwards to its own application, or a terminating gateway to an
+            // external service, the traffic has entered through the same proxy's inbound listener.
+            // That listener enforces `MaxInboundConnections`, and Envoy's default circuit breakers
+            // would add a second limit.
             if is_outside_mesh(target) {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }

@@ -126,7 +126,8 @@ fn allowed_requests(rule: &Rule, is_http: bool) -> Option<Principal> {
         .collect();
     if rule.allows {
         // The intention allows the requests that match none of its HTTP permissions. The first
-        // matching run wins, so end with a run that allows every request.
+        // matching element of `runs` decides about a request, so end the list with one that allows
+        // every request.
         runs.push(Run::Allow(None));
     }
     let alternatives = allowed(&runs, guards);
@@ -209,8 +210,11 @@ fn allowed(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
     allowed_flat(runs, required)
 }
 
-/// Translates a short list of permissions into one matcher for each run that allows. That matcher
-/// requires the conditions in `required`, and that no earlier run denies the request.
+/// Returns one Envoy matcher for each allowing `Run`, a group of consecutive HTTP permissions with
+/// the same action. The matcher also requires the conditions in `required`, and that no earlier
+/// group denies the request.
+///
+/// Each matcher repeats all earlier denials, so the result would grow too large for a long list.
 fn allowed_flat(runs: &[Run], mut required: Vec<Principal>) -> Vec<Principal> {
     let mut alternatives = Vec::new();
     for run in runs {

@@ -132,8 +132,9 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     }
 }
 
-/// Builds a route that answers with status 400 if a request would bypass `route` with extra
-/// slashes. Returns `None` if `route` has the prefix `/`, which matches every path.
+/// Builds a route that answers with status 400 if a path differs from that of `route` only by extra
+/// slashes. For example, `//admin` would miss a route for `/admin`, although the application may
+/// treat both paths alike. Returns `None` if `route` has the prefix `/`, which matches every path.
 ///
 /// The new route also matches the path without extra slashes, so it must be placed after `route`.
 fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {

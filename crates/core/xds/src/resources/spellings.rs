@@ -80,7 +80,8 @@ struct EscapeTracker {
 }
 
 impl EscapeTracker {
-    /// Takes the pattern's next atom, and returns true if it is one of the two after a `%`.
+    /// Takes the next character or character class (`atom`) of a regular expression. Returns true
+    /// if it stands in the place of one of the two hex digits after a `%`.
     fn next_is_hex_digit(&mut self, atom: &str) -> bool {
         let is_hex_digit = self.hex_digits_left > 0;
         self.hex_digits_left = if atom == "%" {
@@ -130,8 +131,9 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
 /// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
 /// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    // An inverted test denies the requests whose header does not match. Making it match more would
-    // deny fewer requests, so leave it as it is.
+    // This function widens the header test so that a rule denies more requests. An inverted test
+    // denies the requests whose header does not match, so widening it would deny fewer. Leave it as
+    // it is.
     if header.invert_match {
         return header;
     }
@@ -209,8 +211,9 @@ fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     text
 }
 
-/// Copies the regular expression `pattern` into `text` while visiting its syntax tree. It replaces
-/// each character and character class, and removes anchors.
+/// Copies the regular expression `pattern` into `text` while visiting its syntax tree. Each
+/// character and character class is passed through `replace`, which can make it match further
+/// spellings. Anchors are removed, so that the result can be part of a longer expression.
 struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,

@@ -368,8 +368,9 @@ impl Session {
         }
     }
 
-    /// Returns true if the client's listener `name` has been deleted, or if its cluster `name` has
-    /// been unused for long enough.
+    /// Returns true if the xDS client should be told to remove the resource `name`. A listener is
+    /// due once it has been deleted from the configuration in `snapshot`. A cluster is due at the
+    /// removal time that was set when the client's routes stopped using it.
     fn is_due_for_removal(
         &self,
         kind: ResourceType,
@@ -402,14 +403,17 @@ impl Session {
         let mut due = Resources::new();
         let mut is_all_sendable = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            // Only some gRPC clients need a preview of new routes (`needs_preview`). A preview can
-            // be built only if this stream has already sent a version of the route table.
+            // A gRPC client normally gets new routes before it has the clusters that they name.
+            // Some clients (`needs_preview`) would fail calls in that state, so they first get
+            // their old routes plus dummy routes that make them load the new clusters. That is
+            // possible only if this stream has already sent a version of the route table.
             let has_sent_before = subscription.last_sent(name).is_some();
             let may_skip_preview = !has_sent_before || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
             if is_first_full_list || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
-                // A repeated TLS secret gets its file paths spelled differently, so that Envoy
-                // reads the files again. Other resources are sent as they are.
+                // If a TLS secret is identical to the one last sent, its file paths are written
+                // differently (`dir/./file`), so that Envoy reads the files again. Other resources
+                // are sent as they are.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if is_grpc_route {
                 // Calls would fail on routes to clusters that the gRPC client has not loaded. First
@@ -517,8 +521,9 @@ impl Session {
     /// rejection counts too, so that a bad list does not block other resources forever.
     fn has_endpoints(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
-        // as a placeholder. The client then still lacks the real endpoints, unless the real list is
-        // identical to the placeholder, and so will not be sent.
+        // as a placeholder. Its answer to that placeholder does not count, because it still lacks
+        // the real list. But if the real list is empty too, no update will follow, so the answer
+        // must count.
         let placeholder = self
             .held(Endpoints, cluster)
             .and_then(|held| held.resource.as_ref())

@@ -77,12 +77,12 @@ impl Held {
         self.version.clear();
     }
 
-    /// Returns true for a TLS secret that was last sent in its first spelling.
+    /// Returns true for a TLS secret that must be sent once more, with its file paths written as
+    /// `dir/./file` instead of `dir/file`.
     ///
-    /// An ACK does not prove that Envoy has read a secret's files: it skips them if it has rejected
-    /// the same bytes before, perhaps on an earlier stream. So the secret is sent again, and
-    /// `next_spelling` picks its second form. That form has the same version and no `respelled` of
-    /// its own, so this happens only once.
+    /// An ACK does not prove that Envoy has read a secret's files: Envoy skips them if it has
+    /// rejected the same bytes before, perhaps on an earlier stream. The changed paths make Envoy
+    /// read the files. Once the secret has been sent with those paths, this returns false.
     fn needs_second_spelling(&self) -> bool {
         self.resource
             .as_ref()
@@ -169,8 +169,9 @@ impl Subscription {
         let is_sent = |held: &&Held| held.status == Delivery::Sent;
         let sent_count = self.held.values().filter(is_sent).count();
         if sent_count == 0 {
-            // The rejected response may have contained only removals. Do not undo those, or they
-            // would be sent, and rejected, again and again. No resource counts as rejected.
+            // The rejected response held no resources to mark as rejected, for example because it
+            // only removed some. Treat its removals as done, or they would be sent and rejected
+            // again and again.
             return;
         }
         self.rejection = Some(reason.to_owned());

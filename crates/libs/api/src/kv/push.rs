@@ -84,9 +84,10 @@ pub enum RolloutState {
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeKeys {
     pub version: KeysVersion,
-    /// The index that a blocking query sends back as `steps`, to wait for a change in the staged
-    /// rollouts. It increases when this node gets the new values of a rollout, or when the rollout
-    /// ends. `version.index` covers only changes to the stored keys.
+    /// An index that tracks staged rollouts, which give new KV values to some nodes before others.
+    /// It increases when this node gets the new values of a rollout, or when the rollout ends. To
+    /// wait for either event, a client passes this index as the parameter `steps` of its next
+    /// blocking query.
     pub steps_index: u64,
     pub keys: Vec<KvPair>,
 }

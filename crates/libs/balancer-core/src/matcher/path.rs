@@ -102,14 +102,16 @@ fn readings(path: &str) -> BTreeSet<String> {
         // Before decoding: a backend may simplify the path while its `%` escapes are still in
         // place.
         |path| without_dots(&merged(&without_parameters(path))),
-        // Decoding the `%` escapes can reveal a new `;`, `/` or `..`. So the simplifications of the
-        // path follow once more, this time one by one.
+        // Decoding the `%` escapes can reveal a new `;`, `/` or `..`. So after decoding, drop
+        // `;parameters`, merge slashes and resolve dots again. These are separate steps, because a
+        // backend may perform only some of them.
         |path| recoded(path, |byte| byte.is_ascii_graphic()),
         without_parameters,
         merged,
         without_dots,
-        // Slashes are merged a second time, because a backend may do that before or after it
-        // resolves `..`. `/a//../b` becomes `/b` in the first case, and `/a/b` in the second.
+        // `merged` appears both before and after `without_dots`, because a backend may merge
+        // slashes before or after it resolves `..`. `/a//../b` becomes `/b` in the first case, and
+        // `/a/b` in the second.
         merged,
     ];
     // A backend may skip any of the steps, so keep each path both with and without the step

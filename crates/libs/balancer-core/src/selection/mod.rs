@@ -32,9 +32,10 @@ use crate::target::{AgentState, Instance, Target, has_running_agent, id_of};
 /// How long the last known instances of a service stay in use while their agents are unreachable or
 /// restarting. This is long enough for a machine to reboot.
 const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// The maximum number of nodes that the balancer looks up in the catalog after all healthy
-/// instances of a service have disappeared. A few lookups are enough, because one working instance
-/// keeps the service available.
+/// When all healthy instances of a service disappear, the balancer looks up their nodes in the
+/// catalog. If a node is gone too, its agent may just be restarting, so its instances stay in use
+/// for a while. This constant limits the number of lookups. A few are enough, because one working
+/// instance keeps the service available.
 const LOOKUPS_MAX: usize = 16;
 /// How many times the balancer tries round robin or least requests on one group of instances, such
 /// as those in its own zone. A try fails if the chosen instance cannot take the request. If all
@@ -165,8 +166,8 @@ impl Selection {
             target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // The instance is in use although the catalog does not list it. So `away_instances`
-                // has kept it, because its agent has left the cluster and may just be restarting.
+                // The catalog does not list this instance. The balancer keeps an unlisted instance
+                // in use only if its agent has left the cluster and may just be restarting.
                 None => AgentState::LeftGracefully,
             };
         }
@@ -193,8 +194,9 @@ impl Selection {
             .collect();
         let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
 
-        // A running grace period is not extended. When it ends, no instance stays in use, so a new
-        // one can begin only after an instance has been healthy again.
+        // If no instance is healthy, those whose agents may just be restarting stay in use until
+        // `away_until`. Keep a deadline that is already set, or each catalog update would extend
+        // it.
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         let may_use_away = usable.is_empty() && now < away_until;
         let away = if may_use_away {
@@ -203,7 +205,8 @@ impl Selection {
             Vec::new()
         };
         if away.is_empty() {
-            // This is the normal case, which also ends any grace period.
+            // No unhealthy or missing instance needs to stay in use, so use just the `usable` ones.
+            // This also clears the deadline `away_until`.
             return self.update_all(usable, critical, now);
         }
 
@@ -258,8 +261,7 @@ impl Selection {
     }
 
     /// Works like [`Selection::update`], but also tracks the `excluded` instances, each with the
-    /// reason why it must get no requests, so that their statistics are not lost. The result has no
-    /// grace period running.
+    /// reason why it must get no requests, so that their statistics are not lost.
     #[must_use]
     pub fn update_all(
         &self,
@@ -346,8 +348,9 @@ impl Selection {
     /// reads the service from the catalog.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
-        // `update` takes both the settings and the statistics from the selection that it is called
-        // on. So combine the new settings with the earlier targets, and let it regroup them.
+        // `update` takes both the settings and the instances' request statistics from the
+        // `Selection` that it is called on. So call it on a temporary `Selection` that has the
+        // settings of `self` and the instances of `earlier`, with their statistics.
         let settings = self.settings.clone();
         let groups = earlier.groups.clone();
         let with_new_settings = Selection {
@@ -372,7 +375,8 @@ impl Selection {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
         for target in used.chain(self.excluded.iter_mut().map(|(target, _)| target)) {
             if let Some(other) = known.get(&target.instance.id) {
-                // From now on, both targets count into the same statistics.
+                // Another `Selection` has the same instance. Use its counters, so that a failure
+                // seen through either `Selection` counts for both.
                 target.join(other);
             }
             known.insert(target.instance.id.clone(), target.clone());
@@ -391,8 +395,8 @@ impl Selection {
         self.away_until.is_some()
     }
 
-    /// Returns when the last known instances of a service without healthy ones go out of use, or
-    /// `None` if no such grace period is running.
+    /// When a service has no healthy instance, its last known instances may stay in use for a grace
+    /// period. Returns the time at which that period ends, or `None` if none is running.
     pub fn away_until(&self) -> Option<Duration> {
         self.away_until
     }

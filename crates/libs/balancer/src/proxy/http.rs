@@ -196,8 +196,10 @@ impl Worker {
         waiting.end_as_answered();
 
         let exchange = exchange.into_inner();
-        // An instance may go on reading the body after it has responded. So its response ends the
-        // connection only if the client still waits for permission to send that body.
+        // A client that sent `Expect: 100-continue` and has no `100 Continue` yet may never send
+        // its body. Its HTTP/1 connection must then close after the instance's response, because
+        // the proxy could not tell where the next request begins. Any other unfinished body is no
+        // reason to close, since the instance may go on reading it.
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
         // If the proxy responds by itself, nobody reads the rest of the body, or the tunnel data
         // after a `CONNECT`. An HTTP/1 connection must then close after the response.
@@ -368,7 +370,8 @@ fn report_refusal(
     refusal
 }
 
-/// Completes when the request's observer revokes the request's access.
+/// Completes when the `Exchange`, the hook that follows one request, asks the proxy to abort that
+/// request, for example because the client has lost its permission to call the service.
 ///
 /// While the cell `exchange` is empty, this future registers no waker. It needs none, because the
 /// cell is filled by the same task that polls this future.

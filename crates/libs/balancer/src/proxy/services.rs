@@ -55,8 +55,9 @@ pub(super) struct Services {
     /// True if each request selects its service by its host name. Clients can then ask for
     /// arbitrary services, so the balancer must forget the unused ones to make room.
     by_host: bool,
-    /// Carries the handle of each added service to the balancer's owner. The channel's capacity is
-    /// also the limit on the size of `by_name`.
+    /// For each added service, sends an `Instances` handle to the code that runs the balancer,
+    /// which then supplies the service's instances. The channel is created with the maximum number
+    /// of services as its capacity, so `make_room_for` reads that limit from it.
     new_services: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
     balancer_id: u64,
@@ -348,8 +349,8 @@ impl Instances {
 
     /// Replaces the instances. Requests in progress at removed instances finish normally.
     ///
-    /// Returns false only if the balancer has dropped this service. Unlike with `set_rows`, an
-    /// empty list does not ask the caller to stop.
+    /// Returns false only if the balancer has dropped this service. The caller should then stop
+    /// supplying instances for it.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
         let Some(service) = self.service.upgrade() else {
             return false;

@@ -104,7 +104,8 @@ async fn one_way(
 /// side that the remaining direction writes to.
 async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Probe) {
     match first_end {
-        // The failed side is the one that `remaining` writes to, so nothing more can be delivered.
+        // The first direction ended because the peer that it read from has failed. The opposite
+        // direction, `remaining`, writes to that same peer, so it can deliver nothing more.
         End::SenderFailed => {}
         // `receiver` has stopped sending, but may still be reading. Keep copying data to it until
         // the data ends, or until it disconnects completely.
@@ -112,9 +113,9 @@ async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Pro
             _ = remaining => {}
             () = receiver.closed() => {}
         },
-        // The side that `remaining` reads from has failed, but its last data may still have to be
-        // delivered. That needs a timeout: `receiver` may be blocked in a write that the proxy has
-        // stopped reading, and so not read either.
+        // A write to one peer has failed, but data that this peer sent earlier may still have to
+        // reach the surviving peer, `receiver`. The delivery needs a timeout. The proxy has stopped
+        // reading from the surviving peer, which may therefore be stuck in a write and never read.
         End::ReceiverFailed => {
             if timeout(receiver.dead_after, remaining).await.is_err() {
                 receiver.reset_on_close();

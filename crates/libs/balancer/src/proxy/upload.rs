@@ -53,7 +53,7 @@ pub struct RequestBody {
     attempt: u32,
 }
 
-/// How a request body stands with its size limit.
+/// How much more of a request body the size limit allows, or that the body has exceeded the limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Allowance {
     /// The client may send this many more bytes.
@@ -491,7 +491,8 @@ impl Body for RequestBody {
             return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
         };
 
-        // This attempt has sent all that was buffered, so freeing the buffer here loses nothing.
+        // `keep_for_retry` frees the buffer if the body turns out to be too long for it. That is
+        // safe here, because this attempt has already sent all buffered bytes.
         upload.keep_for_retry(&mut buffer, &data);
         this.buffer_offset = buffer.len();
         Poll::Ready(Some(Ok(Frame::data(data))))

@@ -126,8 +126,9 @@ impl Processes {
     /// processes may have exited already.
     ///
     /// A wrapper such as `timeout` starts its command in a new process group, and forwards signals
-    /// to it. Where the program is tracked by its process groups, such a group is normally left to
-    /// the wrapper, so that it does not get the signal twice.
+    /// to it. With `Tracking::Groups`, this method skips that group, so that the command does not
+    /// get the signal twice. SIGKILL, SIGSTOP and SIGCONT still go to every group, because a
+    /// wrapper cannot forward the first two, and SIGCONT undoes SIGSTOP.
     pub fn send(&self, signal: Signal) {
         if KEYBOARD_SIGNALS.contains(&signal) {
             self.has_sent_interrupt.store(true, Ordering::Relaxed);

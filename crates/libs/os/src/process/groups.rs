@@ -23,8 +23,9 @@ const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 #[derive(Default)]
 struct Group {
-    /// A SIGINT or SIGTERM that was not sent to this process group, because its parent was expected
-    /// to forward it.
+    /// A SIGINT or SIGTERM that was not sent to this process group, because the process that
+    /// started the group was expected to forward it. If that process exits, the signal is sent to
+    /// the group after all.
     withheld: Option<Signal>,
 }
 
@@ -140,9 +141,10 @@ impl Groups {
 
     /// Returns the child program's process groups to which `signal` should be sent now.
     ///
-    /// A group is left out if its parent is alive and can forward the signal, because many programs
-    /// abandon their cleanup at a second SIGTERM. A withheld SIGINT or SIGTERM is recorded for
-    /// `take_missed`.
+    /// A group is left out if the process that started it is alive and can forward the signal.
+    /// Otherwise the group could get SIGTERM twice, which makes many programs abandon their
+    /// cleanup. A SIGINT or SIGTERM that is held back is recorded, so that it can still be sent if
+    /// that process exits.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.groups_with_parent(table);
         let mut recipients = Vec::new();
@@ -158,9 +160,12 @@ impl Groups {
         recipients
     }
 
-    /// Returns, once, each process group whose parent has exited since a SIGINT or SIGTERM was
-    /// withheld from the group, together with that signal. The parent has probably not forwarded
-    /// it, as is usual for shells.
+    /// Returns the process groups that have probably missed a SIGINT or SIGTERM, each with its
+    /// signal. A missed signal is returned only once.
+    ///
+    /// `recipients` skips a group when the process that started the group is expected to forward
+    /// the signal. If that process has exited since, it has probably not done so, as is usual for
+    /// shells.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.groups_with_parent(table);
         let mut missed = Vec::new();
@@ -190,11 +195,12 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// Returns the process groups that were started by a live process in another of the child
-    /// program's groups. That parent is expected to forward signals, as `timeout` does.
+    /// Returns the process groups that need no direct signal, because a parent is expected to
+    /// forward signals to them, as `timeout` does. A group qualifies if one of its members has a
+    /// live parent that is outside the group but belongs to the child program.
     ///
-    /// The program's first group is left out, because this process must signal it itself. The
-    /// result may contain untracked groups, which callers ignore.
+    /// The group in which the child program was started never qualifies, because Tribune signals it
+    /// directly. The result may contain untracked groups, which callers ignore.
     fn groups_with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {

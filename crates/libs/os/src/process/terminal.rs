@@ -85,7 +85,8 @@ impl TerminalLoan {
         };
         job.lend_terminal();
         // The system has stopped the child program if it read the terminal before it was in the
-        // foreground. Continue it immediately, because a later SIGCONT could undo a Ctrl-Z.
+        // foreground. Send SIGCONT right away. If it were sent later, the user might have suspended
+        // the child with Ctrl-Z in the meantime, and the signal would undo that.
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan {
             group,
@@ -161,7 +162,9 @@ impl Job {
                 // This process itself has been asked to stop.
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
                 () = sleep(GROUP_SCAN_INTERVAL) => {
-                    // Record the child's new process groups while they can still be traced to it.
+                    // Record the child's new process groups, so that later signals reach them too.
+                    // A group can be traced to the child only while the process that started it is
+                    // alive.
                     self.groups.note();
                     None
                 }

@@ -44,8 +44,8 @@ type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 /// a server outage. All reads of that service share the result.
 struct Round {
     asked_at: Duration,
-    /// The list of instances from the previous round. It stays in use unless this round finds a
-    /// newer one.
+    /// The service's instances as known from the previous attempt to fetch them from other agents.
+    /// They stay in use unless this attempt finds a newer list.
     earlier: Option<SealedRows>,
     /// Empty until this round has finished. It then holds the newest known list of instances, or
     /// `None` if there is no valid one.
@@ -53,8 +53,8 @@ struct Round {
 }
 
 impl Round {
-    /// Returns the list of instances that this round has found, or that of the previous round if
-    /// this one has not finished.
+    /// Returns the list of instances that this attempt to ask other agents has produced. While the
+    /// attempt is still running, returns the list from the previous attempt.
     fn best_list(&self) -> Option<&SealedRows> {
         match self.newest.get() {
             Some(newest) => newest.as_ref(),
@@ -115,9 +115,10 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // Insert `round` again, so that the cache counts the memory of the instances in
-            // `newest`. A newer round is not expected there yet: the requests end after
-            // `ASK_TIME_MAX`, well within `ASK_INTERVAL`.
+            // `round` is the cache entry for this attempt to fetch the service's instances. Insert
+            // it again, so that the cache counts the memory of the list in `newest`. This should
+            // not overwrite a later attempt, because an attempt ends after `ASK_TIME_MAX`, and the
+            // next one starts only after the longer `ASK_INTERVAL`.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest
@@ -125,8 +126,8 @@ impl Keepers {
         round.newest.get_or_init(ask_all).await.clone()
     }
 
-    /// Returns the current round of requests for a service. Creates a new one if there is none, or
-    /// if the last one is older than `ASK_INTERVAL`.
+    /// Returns the current attempt (`Round`) to fetch the instances of `service` from other client
+    /// agents. Creates a new one if there is none, or if the last one is older than `ASK_INTERVAL`.
     fn current_round(&self, now: Duration, service: &ServiceName) -> Arc<Round> {
         let mut rounds = self.rounds();
         let earlier = match rounds.find(service, |round| Some(round.clone())) {

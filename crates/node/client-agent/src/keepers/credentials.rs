@@ -35,8 +35,8 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for the two short messages between agents: the signed note, and the request for a
-/// service's instances.
+/// The size limit for two kinds of message between client agents: the permit in which a server
+/// vouches for an agent's certificate, and the request for a service's instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
 /// What a client agent needs to authenticate itself and its peer, when one of them fetches cached
@@ -48,8 +48,9 @@ pub(super) struct KeeperCredentials {
     /// A permit, issued by a server, that lets the holder of `certificate` fetch cached service
     /// instances from other client agents and serve instances to them. It has an expiry time.
     pub note: Note,
-    /// A server's signature over the permit in `note`. When two agents connect, each sends its
-    /// signature, so that the peer can verify that a server has issued the permit.
+    /// A server's signature over `note`, this agent's permit to exchange cached service instances
+    /// with other agents. When two agents connect, each sends its permit and signature, so that the
+    /// peer can verify that a server has issued the permit.
     signature: Bytes,
     pub servers: ServerKeys,
 }
@@ -160,8 +161,9 @@ impl KeeperCredentials {
         })
     }
 
-    /// Authenticates both sides of a TLS connection by exchanging their server-signed notes. Fails
-    /// unless the peer's note is valid for the certificate from the handshake.
+    /// Authenticates two client agents to each other over a TLS connection. Each sends its `Note`,
+    /// a permit in which a server vouches for that agent's certificate. Fails unless the peer's
+    /// permit is valid for the certificate from the handshake.
     async fn exchange_notes(
         &self,
         mut stream: TlsStream<TcpStream>,
@@ -185,9 +187,10 @@ impl KeeperCredentials {
     /// Returns true if another agent's `note` names that agent's `certificate`, has not expired,
     /// and is signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
-        // `is_checked` means that a server verified the agent's ACL token. If this agent's own note
-        // has that flag, the cluster uses ACLs, and a peer's note from a time without ACLs must not
-        // grant access.
+        // A `Note` is a server's permit for an agent to exchange cached service instances with
+        // other agents. `is_checked` means that the server verified the agent's ACL token before
+        // issuing it. If this agent's own permit has that flag, the cluster uses ACLs, so refuse a
+        // peer whose permit dates from a time without ACLs.
         let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms

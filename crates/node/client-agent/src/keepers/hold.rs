@@ -104,8 +104,10 @@ impl Keeper {
                     for topic in held.iter() {
                         views.want(now, topic.clone(), &caller);
                     }
-                    // This affects only the views of the agent's current ACL token. Those of an
-                    // earlier token are no longer renewed, and expire once they are idle.
+                    // Release the local copies of the services that this agent does not have to
+                    // store any more. Copies are held on behalf of an ACL token, and `caller` is
+                    // the agent's current one. Copies held for an earlier token expire by
+                    // themselves once they are idle.
                     for topic in held_before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }

@@ -80,9 +80,9 @@ pub(super) async fn run(
         && let Some(saved) = KeeperCredentials::load(data_dir)
     {
         // During a server outage, this agent must apply ACLs itself to the instances that it
-        // fetches from other agents. For that, it has saved the rules of its DNS token and its
-        // default token. The rules were saved when the credentials were last renewed, so do not
-        // load them if those credentials have expired.
+        // fetches from other agents. For that, it saves the rules of its DNS token and its default
+        // token when it renews `saved`, its permit to fetch those instances. If the permit has
+        // expired, the rules are just as old and may be outdated, so do not load them.
         let is_still_valid = wall_ms() < saved.note.until_ms;
         if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);

@@ -50,8 +50,9 @@ impl ReceivedAnswer {
     /// becomes `LeadershipLost`, the error that tells the caller that the outcome is unknown.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         // A server also rejects a write if its datacenter is not the primary, and the caller then
-        // sends it on to the primary. That is unsafe while a silent server may hold the write: if
-        // that server's datacenter became the primary, the write would be applied twice.
+        // sends the write to the primary. That is unsafe if the write also went to a second server
+        // that has not answered (`is_uncertain`). If the second server's datacenter became the
+        // primary, the write would be applied twice.
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {
             return Err(ClusterError::LeadershipLost);

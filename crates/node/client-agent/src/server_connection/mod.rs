@@ -353,8 +353,9 @@ impl ServerLink {
     ) -> Result<T, ClusterError> {
         match request(caller.clone()).await {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
-                // `UnknownRequest` does not say what the server failed to decode. Find out with a
-                // request that all servers with ACL support know.
+                // The server has failed to decode either the ACL token or some other part of the
+                // request. To find out which, ask it for the token's rules, a request that all
+                // servers with ACL support understand.
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
                 // If the server is too old to know ACL tokens, try again without the token. If the

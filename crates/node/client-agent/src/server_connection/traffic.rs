@@ -32,8 +32,9 @@ use super::parts::Parts;
 /// connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
-/// A request's `answered` field holds the number up to which the agent will not retry its writes.
-/// Control messages send this value, which claims nothing.
+/// Each request tells the server, in its `answered` field, the sequence number up to which this
+/// agent will not retry its writes. Control messages, such as cancellations, send 0, which makes no
+/// promise about any write.
 const NO_WRITES_FINISHED: u64 = 0;
 
 /// The mutable state of the link to the servers: its requests, its connections, and what a server
@@ -52,8 +53,9 @@ pub struct Traffic {
     pub rate: Option<RateLimit>,
     /// What a server last reported of the cluster.
     pub status: Status,
-    /// The Raft id of the leader at the time when a server last answered a status request. It lags
-    /// behind `contact.leader`, which follows the head of each accepted message.
+    /// The Raft id of the leader at the time when a server last answered a status request. Every
+    /// answer from a server names the current leader. If that differs from this id, the agent asks
+    /// for the cluster's status again.
     pub status_leader: u64,
 }
 
@@ -149,8 +151,10 @@ impl Traffic {
             // keeps it waiting.
             self.requests.refused(id, number)
         } else if received.is_owned_elsewhere() {
-            // This server has not applied the write, because another datacenter owns the data. If a
-            // second server also got the write, `declined` keeps it waiting for that reply.
+            // This server has not applied the write, because another datacenter owns the data. The
+            // agent may also have sent the write to a second server, after this one was slow to
+            // answer. In that case, `declined` keeps the write pending until the second server
+            // replies.
             self.requests.declined(id, number)
         } else {
             // `answered` ends the request or the stream, without waiting for another server.
@@ -169,9 +173,9 @@ impl Traffic {
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
     ///
-    /// This leaves `status_leader` unchanged, so that after a change of leader the agent will still
-    /// ask for the status. Only the reply to that request tells `self.requests` whether the server
-    /// has a leader.
+    /// After a change of leader, the agent must still ask for the status itself, because
+    /// `self.requests` learns whether the server has a leader only from the reply. So this method
+    /// does not update `status_leader`, whose outdated value triggers that request.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -220,8 +224,8 @@ impl Traffic {
         let answer = parts.entry(number).or_default();
         answer.add(part);
 
-        // Check after adding the part, because `has_room` only counts the bytes that `answer`
-        // holds.
+        // Fail a read if its answer, which arrives in parts, needs too much memory. `has_room`
+        // counts only the parts added so far, so it must be called after `add`.
         let is_read = matches!(
             self.requests.kind(number),
             Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)

@@ -98,8 +98,10 @@ impl DirectReaders {
             None
         };
 
-        // Between turns, a new reader may take the number of one that has left. Offering it the
-        // batch is harmless, because each reader's own position decides what it is sent.
+        // Visit the waiting subscribers in the order of their numbers, a few at a time, and yield
+        // in between. During a yield, a new subscriber may take the number of one that has left.
+        // Offering it the batch is harmless, because each subscriber's own position decides what it
+        // is sent.
         let mut next_number = 0;
         while next_number <= last_number {
             let numbers = next_number..=last_number;
@@ -141,9 +143,10 @@ impl DirectReaders {
 }
 
 impl SleepingReader {
-    /// Writes a batch of changes straight to this reader's connection. If that is not possible,
-    /// wakes the reader's task so that it handles the changes itself. `short_bytes` is the
-    /// encoded batch, or `None` if the batch cannot be sent directly.
+    /// Writes a batch of changes straight to the connection of this waiting subscriber. If that is
+    /// not possible, wakes the subscriber's task so that it handles the changes itself.
+    /// `short_bytes` is the encoded batch, or `None` if the batch is too long to send directly or
+    /// could not be encoded.
     fn offer(&mut self, from: Position, batch: &Batch, short_bytes: Option<&[u8]>) {
         let is_asleep = self.waker.is_some();
         match batch.fit(from, self.position) {

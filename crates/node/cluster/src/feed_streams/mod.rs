@@ -39,8 +39,9 @@ const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 /// after the previous one started.
 const RETRY_TIME: Duration = Duration::from_millis(200);
 
-/// After each batch, a group's task pauses this long per subscriber, so that all of them can take
-/// the batch before the next one replaces it.
+/// Subscribers with the same query and token share one task, which fetches changes and keeps only
+/// the latest batch of them. After each batch, the task pauses this long per subscriber, so that
+/// all of them can take the batch before the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
 /// A shorter pause after a batch is skipped, because timers are not precise enough.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -79,8 +80,9 @@ struct Latest {
     /// The position in the stream of changes at which the subscribed data last changed. If it has
     /// not changed yet, this is the position at which the subscription started.
     quiet_from: Position,
-    /// The position up to which the group's task has read the feed. The subscribed data has not
-    /// changed between `quiet_from` and here.
+    /// The position up to which the stream of changes has been read. The subscribed data has not
+    /// changed between `quiet_from` and here, so an up-to-date subscriber can move its resume point
+    /// forward to this position.
     quiet_until: Position,
     /// Counts the rewinds: events, such as a restore, that may have undone writes which subscribers
     /// have received. When it rises, each subscriber checks its position with the leader.
@@ -112,7 +114,8 @@ impl Latest {
 /// given that the subscribed data has not changed between `quiet_from` and there.
 fn can_skip_quiet_stretch(reader: Position, quiet_from: Position, quiet_until: Position) -> bool {
     let has_last_change = has_received_all_up_to(reader, quiet_from);
-    // Even a part of a later write puts the subscriber ahead, so this compares `index`.
+    // Do not move a subscriber back if it has received anything from a write after `quiet_until`.
+    // `index` counts a partly received write too, which `whole_index` would not.
     let would_move_back = reader.index > quiet_until.index;
     // `place` is set for a position in the middle of one write's changes.
     let ends_after_whole_write = quiet_until.place.is_none();
@@ -155,7 +158,8 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     /// The point up to which this subscriber has all changes. It moves forward when `next` returns
-    /// a batch, when the group's task has sent one directly, and over writes that changed nothing.
+    /// a batch, and when a batch is written straight to the subscriber's connection. It also moves
+    /// past writes that did not affect the subscribed data.
     position: Position,
     /// The value of `Latest::rewind_count` that this subscriber last saw.
     rewind_count: u64,
@@ -202,8 +206,9 @@ fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
 impl FeedReader {
     /// Subscribes to the changes that follow those that [`read`] has returned for this query.
     ///
-    /// Joins the group with the same query and token. Starts a new group if there is none, if its
-    /// task has failed, or if joining it could make this subscriber miss changes.
+    /// Subscribers with the same query and token form a group, for which one task fetches the
+    /// changes. The new subscriber joins that group. It starts a new group if there is none, if the
+    /// task has failed, or if joining could make it miss changes.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
@@ -321,11 +326,12 @@ impl FeedReader {
         }
     }
 
-    /// Returns the group's latest batch, if it is the next one that this subscriber needs.
+    /// Returns the latest batch of changes that was fetched for all subscribers with this query and
+    /// token, if it is the next one that this subscriber needs.
     ///
-    /// Otherwise returns `None`, and the caller should try again. Before that, it sets
-    /// `catching_up` if the subscriber has missed changes, and waits for a new batch if the
-    /// subscriber is up to date.
+    /// Otherwise returns `None`, and the caller should try again. If this subscriber has missed
+    /// changes, the method first stores a query for them in `catching_up`. If the subscriber is up
+    /// to date, the method first waits for a new batch.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewind_count) = {
             let latest = self.latest.borrow_and_update();
@@ -529,15 +535,17 @@ async fn follow(
                 return;
             }
         };
-        // Publish `quiet_from` as the start of this batch, and not `position`. Subscribers are not
-        // woken for empty batches, and would otherwise conclude that they had missed changes.
+        // `position` is the end of the previous batch, and `quiet_from` is the end of the last
+        // batch that had changes. Subscribers are not woken for empty batches, so they may still be
+        // at `quiet_from`. Publish that as the start of this batch, or they would conclude that
+        // they had missed changes.
         let from = latest.borrow().quiet_from;
         // A rewind holds a full snapshot, so it is not empty, and wakes the subscribers.
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
-        // An empty batch wakes nobody, but lets subscribers move their resume points to
-        // `quiet_until`.
+        // An empty batch wakes no subscriber. Its end is still stored in `quiet_until`, so that a
+        // subscriber can move forward to there when it is next asked for its resume point.
         latest.send_if_modified(|latest| {
             latest.rewind_count += u64::from(is_rewind);
             latest.quiet_until = position;

@@ -88,8 +88,9 @@ impl Clients {
         self.by_number.borrow_mut().remove(&number);
     }
 
-    /// Closes each client's private upstream connections that are idle and lead to instances that
-    /// no longer exist.
+    /// Closes idle connections to instances that no longer exist. This covers the upstream
+    /// connections that belong to a single client, because they begin with bytes that identify it,
+    /// such as a PROXY protocol header.
     pub fn close_unused(&self) {
         for client in self.by_number.borrow().values() {
             client.private_upstreams.close_unused();

@@ -104,8 +104,9 @@ impl ClientIo {
         self.link.is_writing.store(is_blocked, Relaxed);
     }
 
-    /// Lets the request tell the instance about the client's half-close. This is not undone, since
-    /// the client cannot reopen its sending side.
+    /// Sets a flag that makes the proxy close its sending side towards the instance, as the client
+    /// has done towards the proxy. The flag is never cleared, since the client cannot reopen its
+    /// sending side.
     fn pass_half_close_on(&self) {
         self.link.has_half_closed.store(true, Relaxed);
     }
@@ -153,18 +154,22 @@ impl ClientIo {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // The waiting request reads this flag, to tell its observer that the client may be gone.
+        // The client has closed its sending side. The code that forwards the client's current
+        // request reads this flag, and reports that the client may be gone.
         self.link.has_ended.store(true, Relaxed);
         while self.should_hide_half_close() {
             ready!(self.poll_silence(context));
             if self.is_write_blocked() {
-                // The silence is the client's fault and not the instance's, so repeat this wait.
+                // The timer has expired because the client is not reading the response, not because
+                // the instance is silent. So restart the timer.
                 self.half_close_timer = None;
             } else if self.is_half_close_passed_on() {
-                // The second wait is over, so give up on the instance's response.
+                // The instance has been told of the client's half-close, and has stayed silent for
+                // the rest of `half_close_timeout`. Give up on its response.
                 break;
             } else {
-                // The first wait is over. Tell the instance, and begin the second wait.
+                // The instance has sent nothing for a short time. Tell it that the client has
+                // closed its sending side, and wait for the rest of `half_close_timeout`.
                 self.pass_half_close_on();
                 self.half_close_timer = None;
             }
@@ -182,9 +187,9 @@ impl ClientIo {
         timer.as_mut().poll(context)
     }
 
-    /// Returns true if a client's half-close must be hidden from hyper. That is pointless if no
-    /// response is outstanding, or if the client stopped in the middle of its request. A
-    /// `half_close_timeout` of zero turns the hiding off.
+    /// Returns true if a client's half-close must be hidden from hyper, which would otherwise drop
+    /// the current request. Hiding is pointless if no response is outstanding, or if the client
+    /// stopped in the middle of its request. A `half_close_timeout` of zero turns the hiding off.
     fn should_hide_half_close(&self) -> bool {
         self.link.is_busy() && !self.is_mid_request() && !self.half_close_timeout.is_zero()
     }

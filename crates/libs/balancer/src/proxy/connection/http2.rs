@@ -128,14 +128,16 @@ fn may_still_be_reading(
         last_undelivered_at.set(since_shutdown);
         return !client.pause_limit.is_over(pause);
     }
-    // All data has reached the client's kernel, but the client program may not have read it yet. Do
-    // not wait for that at `max_connections`, because new clients need the room.
+    // All data has reached the client's kernel, but the client program may not have read it yet, so
+    // the proxy normally delays closing the connection. At `max_connections` it does not wait,
+    // because new clients need the room.
     let is_at_max_connections = client.pause_limit.limiter.is_full();
     if is_at_max_connections {
         return false;
     }
-    // The proxy cannot see when the client program reads from its socket. So count the client as
-    // not reading since the proxy last saw data that had yet to reach the client's kernel.
+    // The proxy cannot see when the client program reads from its socket. So assume that the client
+    // stopped reading at the last moment when data was still on its way. Keep the connection open
+    // until that pause exceeds `pause_limit`.
     let assumed_pause = since_shutdown - last_undelivered_at.get();
     !client.pause_limit.is_over(assumed_pause)
 }
@@ -302,7 +304,8 @@ async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
         pause_limit.end().await;
-        // If the whole connection has become blocked meanwhile, start over once it is writable.
+        // The time limit for this stream has passed. If the whole connection is blocked, the stream
+        // is not to blame, so the loop restarts the timer once the connection is writable.
         if !peer.is_blocked() {
             return;
         }

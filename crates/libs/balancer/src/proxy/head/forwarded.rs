@@ -53,7 +53,8 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     let host = headers.get(HOST).filter(|host| !host.is_empty()).cloned();
     let has_forwarding_headers = headers.keys().any(|name| describes_client(name.as_str()));
     if has_forwarding_headers {
-        // Even a trusted proxy may have passed on misspelled headers from its own client.
+        // Filter the headers of a trusted proxy too. It may have passed on a variant such as
+        // `x_forwarded_for`, with which its own client could claim a false address.
         remove_untrusted(headers, client.is_trusted);
         if client.is_trusted {
             let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
@@ -142,8 +143,8 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     let mut forwarded_for = joined(headers, &X_FORWARDED_FOR);
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
-    // A first hop from `X-Forwarded-For` is only an address. If no other header supplies its scheme
-    // and host, those of this hop stand in.
+    // `X-Forwarded-For` lists only addresses. If no other header says which scheme and host the
+    // original client requested, fall back to those of the request that this proxy has received.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 

@@ -218,8 +218,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.inspect_frames();
-        // h2 gets only inspected bytes. If there are none, either the turn is over or more bytes
-        // must arrive.
+        // h2 gets a frame's bytes only after `inspect_frames` has seen and counted the frame. If no
+        // such bytes are ready, either this task has reached `FRAMES_PER_TURN` frames and must
+        // yield, or more bytes must arrive.
         while this.inspected_bytes == 0 {
             if this.frames_in_turn == FRAMES_PER_TURN {
                 // Let other tasks run, and ask to be polled again right after them.

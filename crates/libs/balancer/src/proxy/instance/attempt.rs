@@ -87,8 +87,10 @@ impl Attempt<'_> {
             let is_reused_http1 = is_reused && !wants_http2;
             if is_reused_http1 {
                 if is_idempotent {
-                    // Let this thread's other tasks finish their reads first. Writing one after
-                    // another is faster than alternating between reads and writes.
+                    // Let this thread's other tasks finish their socket reads before this request
+                    // is written, so that the tasks' writes happen together. Alternating is slower,
+                    // because each write runs enough kernel code to evict the proxy's code from the
+                    // CPU's caches.
                     rounds::before_write().await;
                 } else {
                     // Let the runtime notice if the instance has just closed the idle connection,

@@ -85,7 +85,8 @@ impl Delivery<'_> {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // Close the authenticated connection, if there is one. It uses HTTP/1, so an
+                    // If the client has logged in to an instance with NTLM or Negotiate, close the
+                    // connection that was kept for that login. That connection uses HTTP/1, so an
                     // HTTP/2 request cannot use it, and a retry should go to another instance.
                     drop(unusable);
                     let target = self.select(&selection, &attempts.tried, last_result.as_deref());

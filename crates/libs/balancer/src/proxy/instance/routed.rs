@@ -77,11 +77,13 @@ impl RoutedUpstreams {
         let entry = by_family
             .entry(Arc::as_ptr(family).addr())
             .or_insert_with(|| {
-                // All backends of a family have the same settings, so `backend` can supply them.
+                // These pools serve a group of backends with the same settings (`family`), so
+                // `backend` can supply the settings.
                 //
-                // The dialer uses the client's addresses only to write a preamble, such as a PROXY
-                // protocol header. Shared pools have no preamble, so no other client's request is
-                // sent under these addresses.
+                // The dialer is given this client's addresses, although other clients may use the
+                // pools too. That is safe: it needs the addresses only for a preamble, such as a
+                // PROXY protocol header, and a backend with a preamble has separate pools for each
+                // client.
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
                 FamilyEntry {

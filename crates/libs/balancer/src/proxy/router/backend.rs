@@ -35,7 +35,7 @@ const RANK_EMPTY: u8 = 2;
 
 /// A set of instances to which a handler can send requests or connections.
 pub struct Backend {
-    /// The settings of the backend's family.
+    /// The backend's settings, which other backends may share.
     pub(in crate::proxy) rules: Arc<Rules>,
     /// Holds the backend's current instances.
     pub(in crate::proxy) service: Arc<Service>,
@@ -75,9 +75,9 @@ pub struct Family {
     addresses: Mutex<HashMap<String, u32>>,
 }
 
-/// A guard that removes a backend's addresses from its `Family` when the backend is dropped, so
-/// that idle connections to them can be closed. Addresses that were supplied through
-/// `Backend::instances` have no count in the family, and are skipped.
+/// A guard that releases the addresses of a backend's instances when the backend is dropped. A
+/// `Family`, a group of backends that share a connection pool, counts the users of each address.
+/// Idle connections to an address can be closed once it has no users.
 struct Membership {
     family: Arc<Family>,
     service: Arc<Service>,
