@@ -91,8 +91,8 @@ impl Driver {
         let mut heartbeat_write = TaskSet::default();
         loop {
             // The heartbeat is a timestamp on disk. If it is recent, the next start restores the
-            // saved check results. So none may be written until outdated results have been removed
-            // from disk.
+            // saved check results. After a long stop those results are outdated, so no heartbeat
+            // may be written until they have been removed from disk.
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
             let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));

@@ -38,8 +38,9 @@ pub struct Note {
     /// agent, which must show it to other agents before they exchange cached service instances with
     /// it.
     pub until_ms: u64,
-    /// True if ACLs were enabled when a server signed this permit for an agent. With ACLs enabled,
-    /// the server signs only if the agent's token may read all services and nodes.
+    /// True if ACLs were enabled when a server signed this permit, which lets an agent exchange
+    /// cached service instances with other agents. With ACLs enabled, the server signs only if the
+    /// agent's token may read all services and nodes.
     pub is_checked: bool,
 }
 

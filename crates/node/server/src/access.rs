@@ -38,7 +38,8 @@ pub(super) async fn permissions(
     let role = server.shared.role();
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
-    // Even for a stale result, a server that is behind asks the leader, if there is one.
+    // A server that is behind may have outdated ACL data. If there is a leader, the server asks it
+    // for the caller's permissions, even if the caller accepts a stale result.
     let should_ask_leader = !is_up_to_date && !has_no_leader;
     let may_use_local_state = consistency == Consistency::Stale && !should_ask_leader;
 

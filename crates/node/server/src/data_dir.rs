@@ -389,7 +389,9 @@ fn check_without_identity(
     if !has_log && !options.is_client {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
     }
-    // A missing log need not be reported as well: the new identity has a new Raft id anyway.
+    // Return only the loss of `identity.json`, even if the Raft log is missing too. A server that
+    // has lost its log needs a new Raft id. It gets one anyway, because its identity is created
+    // afresh when both are missing.
     Ok(Some(IdentityLoss::Identity))
 }
 

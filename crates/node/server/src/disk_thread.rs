@@ -91,8 +91,8 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
-                // This works like `turns.take`, and also marks the request for a turn as handled,
-                // so that the next write wakes this thread again.
+                // Another thread has asked this one to run Raft and the state machine once. Do so,
+                // and mark that request as handled, so that the next write wakes this thread again.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -100,8 +100,10 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         Err(RecvTimeoutError::Timeout)
     }
 
-    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs. Leaves the
-    /// latest prefill's handle in `prefill_thread`, so that the caller can wait for it.
+    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs.
+    ///
+    /// The log's next segment file is created in advance by a helper thread. This function leaves
+    /// the latest helper's handle in `prefill_thread`, so that the caller can wait for it.
     fn run_until_stopped(
         &mut self,
         prefill_thread: &mut Option<JoinHandle<()>>,

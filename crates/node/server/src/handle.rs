@@ -526,8 +526,9 @@ impl ClusterStatus for Server {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // `probe` has not failed for lack of a leader. So the client got "no leader" only
-                // because Consul's servers may have newer data during a migration.
+                // The test query has not failed for lack of a leader. So the client got "no leader"
+                // only because this cluster refuses reads with that error during a migration, while
+                // Consul's servers may have newer data.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -103,8 +103,9 @@ async fn reconcile_all(
         _ => BTreeSet::new(),
     };
     let mut pending = differences(shared, snapshot, &repairable);
-    // Forget the handled differences that have since changed or ended. The rest are unchanged, so
-    // their host names need not be synchronised again.
+    // `pending` lists the host names whose certificate may differ between this balancer and the KV
+    // store. `handled` lists the differences that earlier calls have dealt with. Forget those that
+    // have since changed or ended, and skip the host names of the others.
     handled.retain(|name, difference| pending.get(name) == Some(difference));
     pending.retain(|name, _| !handled.contains_key(name));
 
@@ -177,8 +178,9 @@ fn differences(
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = recorded.map(|recorded| &recorded.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
-        // For a name in use, an expired certificate gives clients a clearer error than none. For an
-        // unused name, `drop_expired` would only remove it again.
+        // Do not load an expired certificate unless this balancer needs one for the name, because
+        // `drop_expired` would remove it right away. For a name that is in use, an expired
+        // certificate gives clients a clearer error than none.
         let is_expired_and_not_needed =
             !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
         if is_expired_and_not_needed || !is_dns_name(name) {
@@ -247,9 +249,9 @@ async fn reconcile(
         return Ok(());
     }
 
-    // Nothing was written back: this balancer holds no unexpired certificate, or the KV store has
-    // meanwhile got one that is as new. If the first read found none although the record lists one,
-    // treat its private key as lost. `record_lost_key` fails if the record has changed since.
+    // This balancer had no suitable certificate to write to the KV store. If `record` lists a
+    // certificate that we did not find in the store, then its private key is lost too, because both
+    // are stored together. Record the loss, so that a new certificate is ordered.
     let is_key_lost = stored.is_none() && recorded_serial.is_some();
     if is_key_lost {
         let outdated = Versioned {

@@ -146,8 +146,9 @@ impl Issuer for Store {
             };
             let is_over = |loading_until: &Option<Instant>| {
                 let has_loading_ended = loading_until.is_none();
-                // `certificate` notes a visit if the certificate is missing. That is harmless
-                // here, because the waiting TLS handshake notes the same visit anyway.
+                // If the certificate is missing, `certificate` records that a client has asked for
+                // the name, which can speed up the next order. That side effect is correct here,
+                // because a client's TLS handshake is indeed waiting for this name.
                 has_loading_ended || self.certificate(server_name).is_some()
             };
             drop(timeout_at(deadline, changes.wait_for(is_over)).await);

@@ -70,8 +70,8 @@ impl Edge {
             counters: Counters::default(),
             tls_host_changes: watch::Sender::new(()),
         };
-        // The routes have no plans until `publish` attaches them. No request can see them before
-        // that, because `shared` has not been handed out yet.
+        // The routes are not usable until `publish` has set up their middlewares and backends. No
+        // request can see them before that, because `shared` has not been handed out yet.
         let shared = Arc::new(Shared::new(state.routing.clone(), certificates));
         state.publish(&changes, &shared);
         Edge {

@@ -28,7 +28,8 @@ enum Counting {
 
 impl Counting {
     fn count(self, split: &PlannedSplit, now: Duration) -> usize {
-        // A backend has no selection if its connection settings, such as TLS, could not be set up.
+        // `selection` holds the backend's current instances. It is `None` if the backend's
+        // connection settings, such as TLS, could not be set up.
         let Some(selection) = split.slot.selection() else {
             return 0;
         };

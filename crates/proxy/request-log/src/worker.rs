@@ -26,8 +26,8 @@ pub(crate) struct Worker {
 #[derive(Default)]
 struct Signal {
     state: Mutex<State>,
-    /// Wakes the worker thread when `state.priority` rises, and the threads that wait for a flush
-    /// when a round ends.
+    /// Wakes the worker thread when it is asked to process its queue sooner. Also wakes the threads
+    /// that wait for a flush, each time the worker has finished processing its queue.
     changed: Condvar,
 }
 
@@ -188,8 +188,8 @@ impl Signal {
         self.changed.notify_all();
     }
 
-    /// Waits until the worker thread has finished the round with the number `round`. Returns false
-    /// if the deadline comes first.
+    /// Waits until the worker thread has finished its pass over the queue with the number `round`.
+    /// Returns false if the deadline comes first.
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
         let time_left = deadline.saturating_duration_since(Instant::now());
         let is_unfinished = |state: &mut State| state.rounds_done < round;

@@ -140,8 +140,9 @@ impl Caller {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
-            // The connection must end when the certificate of either side expires. `trust` has no
-            // certificate of its own, so add the one that this load balancer has presented.
+            // The connection must end when the certificate of either side expires. `handshake` was
+            // built from the trusted CA roots and the peer's chain, so it lacks our own
+            // certificate. Fill that in.
             Handshake {
                 own: &caller.own_certificate,
                 ..handshake
@@ -214,8 +215,9 @@ impl Callee {
         trust.verify(leaf, intermediates, Some(&expected), now)
     }
 
-    /// Returns the current roots and the callee's datacenter, or `None` until the caller has both a
-    /// certificate and roots.
+    /// Returns the mesh's current CA roots, and the datacenter of the service that is being called.
+    /// Returns `None` until this load balancer has received both its own certificate and the roots
+    /// from its agent.
     fn trust_and_datacenter(&self) -> Option<(Arc<TrustStore>, String)> {
         let credentials = self.caller.credentials.borrow();
         let caller_datacenter = &credentials.id.as_ref()?.datacenter;

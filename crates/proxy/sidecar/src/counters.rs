@@ -277,7 +277,9 @@ impl Outgoing {
         if errors > 0 {
             self.reports_until = second + AFTER_FAILURE_S;
         }
-        // Sent calls are reported only for a while after a failure, and are otherwise discarded.
+        // The destination's proxy reports the calls that it receives, but cannot see those that
+        // fail to reach it. So this proxy reports its own counts only for a while after one of its
+        // calls has failed.
         let has_failed_recently = second < self.reports_until;
         has_failed_recently.then_some(sent)
     }

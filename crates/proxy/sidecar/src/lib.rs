@@ -67,8 +67,9 @@ const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
-/// The version of a plan that is not reported back to the agent: the empty plan with which the
-/// proxy starts, and any plan for which the agent expects no report.
+/// After applying a configuration (a `Plan`), the proxy reports the plan's version to its agent.
+/// This value marks a plan without a version, such as the empty one with which the proxy starts.
+/// Such a plan is not reported.
 const NO_VERSION: u64 = 0;
 
 /// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
@@ -246,8 +247,8 @@ impl Sidecar {
             .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
-        // Tell the agent that the new version of the plan is in use. `apply` sends that report only
-        // if the proxy's error state has changed, for example because a port could not be opened.
+        // Tell the agent that the new configuration is in use. `apply` may not have done so,
+        // because it reports only when an error appears, changes or goes away.
         self.report_version();
         self.send_heartbeat();
     }
@@ -357,7 +358,8 @@ impl Sidecar {
                 targets,
                 log,
             );
-            // An unusable route is reported through `backends.fault`, unless a backend has failed.
+            // If a route is unusable, log a warning. Also put the error in `backends.fault`, which
+            // is reported to the agent. That field holds only one error, so an earlier one is kept.
             if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",

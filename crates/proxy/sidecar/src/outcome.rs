@@ -36,7 +36,7 @@ pub(crate) struct CallOutcome {
     /// True if the client gave up before the head of the response arrived.
     has_client_left: Cell<bool>,
     /// True once `fail` or `count_error` has added an error to the listener's `Counters`. This
-    /// guards those counters, as taking `sent_counters` guards the counters of the destination.
+    /// keeps one call from being counted as two errors.
     has_counted_error: Cell<bool>,
 }
 
@@ -81,10 +81,11 @@ impl CallOutcome {
             return;
         }
         // If the client has disconnected before the error response arrived, its own sidecar has
-        // normally counted the call as a timeout. So both ends have counted the failure.
+        // normally counted the call as a timeout. Mark the error as late, so that the cluster's
+        // leader does not count the failure twice.
         //
-        // `PATIENCE_MIN` cannot decide this here. A short wait may be a cancellation, which the
-        // client's sidecar does not count, but it may also be a short timeout, which it does.
+        // Do so even if the client left quickly. It may have cancelled the call, which its sidecar
+        // does not count, but this proxy cannot tell that from a short timeout.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);

@@ -67,8 +67,8 @@ pub(crate) struct Connection {
 struct Current {
     virtual_host: Arc<VirtualHost>,
     intention: Arc<Intention>,
-    /// False if `virtual_host` has left the plan, for example along with a service subset.
-    /// `intention` alone decides whether the requests in progress may finish.
+    /// False if `virtual_host` has been removed from the proxy's configuration, for example along
+    /// with a service subset. Requests in progress may still finish if `intention` allows them.
     accepts_new_requests: bool,
 }
 
@@ -153,8 +153,8 @@ impl Connection {
     /// the client's address or, behind a trusted proxy, the address that the trusted proxy reports.
     ///
     /// A request's path is normalized if the `mesh` configuration entry asks for that, if the
-    /// intention has HTTP rules, or if the request enters at an ingress gateway. All of that
-    /// happens before `route_allowed`, so routing and the kept head see the final path.
+    /// intention has HTTP rules, or if the request enters at an ingress gateway. That happens
+    /// before a route is chosen, so routing and the access log see the normalized path.
     pub fn route(
         self: Rc<Self>,
         mut request: Option<&mut Parts>,
@@ -326,9 +326,9 @@ impl Connection {
                 accepts_new_requests: true,
             };
         }
-        // The connection's virtual host has left the plan. A gateway may have another one for the
-        // same service, as for another subset. Use its intentions, so that running requests are not
-        // cut off.
+        // The connection's virtual host has been removed from the proxy's configuration. A gateway
+        // may have another virtual host for the same service, for example one that serves a
+        // different subset. Use that host's intentions, so that running requests are not cut off.
         match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
                 virtual_host: earlier,

@@ -330,9 +330,9 @@ async fn handshake_until_verified(
     mut tls: ClientConnection,
     mut stream: TcpStream,
 ) -> io::Result<()> {
-    // The loop ends as soon as the server's messages complete the handshake. The client's last
-    // messages are then queued in `tls`, but are not written, because writing comes first in each
-    // round.
+    // Each iteration writes first and then reads. So once the server's messages complete the
+    // handshake, the loop ends without sending the client's last messages. That is deliberate: the
+    // server would log a warning if they showed that the client has no certificate.
     while tls.is_handshaking() {
         let mut bytes = Vec::new();
         while tls.wants_write() {

@@ -54,8 +54,9 @@ const TLS: u8 = 3;
 const TLS_HANDSHAKE: u8 = 22;
 /// The first byte of a connection in Tribune's protocol. Consul's protocols use 0 to 9, and TLS 22.
 pub const PROTOCOL: u8 = 0xA7;
-/// Announces that the connecting end will prove that it knows the gossip key. Old versions send
-/// the purpose byte in its place, so no purpose may have this value.
+/// This byte announces that the connecting end will prove that it knows the gossip key. Older
+/// versions of Tribune omit it, and go straight to the purpose byte, which says what the connection
+/// is for. So no purpose byte may have this value.
 const PROOFS: u8 = 5;
 
 /// The purpose byte of a connection for a client agent's requests. Connections between servers use
@@ -579,9 +580,10 @@ impl PortAccess {
         if endpoints.peer_may_be_at(addresses_of_old_agents) {
             return Ok(());
         }
-        // An old agent may connect from a different address than it advertises. If the pool allows
-        // unencrypted gossip, anyone can join it without a key, so insisting on the address would
-        // protect nothing.
+        // Some agents in the pool are too old to prove that they know the gossip key, and the
+        // peer's address matches none of theirs. It may still be one of them, connecting from an
+        // address that it does not advertise. Accept it if the pool allows unencrypted gossip:
+        // anyone can then join without a key, so a refusal would protect nothing.
         if accepts_plain_gossip && !addresses_of_old_agents.is_empty() {
             return Ok(());
         }
@@ -591,7 +593,7 @@ impl PortAccess {
     }
 
     /// Verifies `proof`, the HMAC with which the peer at `address` shows that it knows the gossip
-    /// key. Both ends use this, and log the same refusal, in which "agent" may also mean a server.
+    /// key. Both ends of a connection call this function.
     fn verify(&self, claim: &Claim, proof: &[u8], address: IpAddr) -> io::Result<()> {
         if claim.is_proven(&self.keys_for(claim.purpose), proof) {
             return Ok(());

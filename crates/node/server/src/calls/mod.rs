@@ -182,8 +182,9 @@ pub(super) async fn call(
             permissions.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
-        // The service instances that agents exchange under a permit are not filtered by ACLs, so
-        // the agent must be allowed to read all services and all nodes.
+        // A client agent, identified by its `certificate`, asks for a signed permit to exchange
+        // cached service instances with other agents. ACLs do not filter that exchange, so the
+        // agent must be allowed to read all services and all nodes.
         ServerCall::KeeperNote(certificate) => {
             let permissions = permissions.await?;
             permissions.require(Resource::Service.read("").and_below())?;
@@ -350,12 +351,12 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs the permit to exchange cached service instances for the client agent with this
-/// certificate. Returns `None` if this server knows no leader, or cannot sign with the CA's active
-/// root.
+/// Signs a permit that lets the client agent with this certificate exchange cached service
+/// instances with other client agents. Returns `None` if this server knows no leader, or cannot
+/// sign with the CA's active root.
 ///
-/// The permit records `is_token_checked`, so that agents can reject permits from the time before
-/// ACLs were turned on.
+/// `is_token_checked` is true if ACLs are enabled and the agent's token was checked. The permit
+/// records this flag, so that agents can reject permits from the time before ACLs were turned on.
 fn sign_keeper_permit(
     server: &Server,
     certificate: [u8; 32],
@@ -675,8 +676,10 @@ fn new_node_token(server: &Server, request: &CertificateRequest) -> (String, Acl
         datacenter: datacenter.clone(),
     };
     let mut accessor = node_accessor(node, None);
-    // A secondary datacenter mixes its own name into the accessor id. Older versions did not, so a
-    // node that already has a token with the plain id keeps that id.
+    // The accessor id of a node's ACL token is derived from the node name. A secondary datacenter
+    // adds its own name, to avoid a collision with a token replicated from the primary. Older
+    // versions of Tribune did not, so a node that already has a token under the id without the
+    // datacenter's name keeps that id.
     let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
     let is_secondary = server.view().has_acl_copies() || !federation_driver::is_primary(server);
     let has_older_id = || {

@@ -211,8 +211,8 @@ async fn carry_out(
     }
 
     // The servers' gossip tags decide whether Consul's agents treat them as servers, so wait until
-    // the tags match the new mode. Standby is about pausing writes, so a change to standby does not
-    // wait for the tags, whichever mode came before.
+    // the tags match the new mode. Skip the wait for standby: its purpose is to pause writes, which
+    // the committed command has already done.
     if mode != Mode::Standby
         && let Some(pool) = pool
     {
@@ -491,7 +491,8 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         alive: member.status != MemberStatus::Failed,
         // Whether Consul's agents see this member as a server right now.
         offered: poses_as_server && is_pool_open_to_consul,
-        // Whether the server's setting asks for that, even if the server is hidden for now.
+        // Whether this member is configured to act as a server for Consul's agents. That can be
+        // true even while its gossip tags hide it from those agents.
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })
 }

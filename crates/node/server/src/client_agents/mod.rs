@@ -59,7 +59,7 @@ const AGENT_BYTES_MAX: usize = 16 << 20;
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
 /// The bytes that each blocking query takes from its agent's memory budget, on top of its encoded
-/// size. An agent merges identical blocking queries, so they are charged only once.
+/// size. This limits how many blocking queries one agent can have waiting.
 const WAIT_FIXED_BYTES: usize = 4 << 10;
 
 /// The time within which a request must arrive completely, once its length has been read.
@@ -253,9 +253,9 @@ impl AgentConnection {
         };
         let bytes = work.len();
         let work = agent_message::decode::<AgentWork>(&work);
-        // A write that another datacenter has forwarded must not be forwarded again. Only its
-        // variant shows that, so note the sender before `with_caller_and_origin` merges the
-        // variants.
+        // A write that another datacenter has forwarded must not be forwarded again. The variant of
+        // `AgentWork` is the only sign of who sent a write. So note the sender here, before
+        // `with_caller_and_origin` converts all writes to the same variant.
         let sender = work.as_ref().map_or(WriteSender::Client, write_sender);
 
         let work = match work {
@@ -543,8 +543,8 @@ impl RequestHandler {
         let _permit = self.agent.long_answer.acquire().await;
         let answer_budget = self.agent.memory.answers.clone();
         let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&answer_budget))).await;
-        // If the encoding task panics or is cancelled, report that like an answer that does not
-        // fit.
+        // `rows` is an error if the encoding task has panicked or was cancelled. The agent then
+        // gets `AnswerTooLong`, as it does for an answer that exceeds the size limit.
         self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong)))
             .await;
     }

@@ -69,11 +69,13 @@ async fn follow(
 
     // Rarely used futures are boxed, so that the task of an idle stream stays small.
     let (mut reader, single_service) = Box::pin(begin(handler, query)).await?;
-    // A seal lists the instances of one service, so a query for anything else gets no seals.
+    // A seal is a signed list of the instances of one service. So only a query for a single service
+    // gets seals.
     let service_to_seal = if wants_seals { single_service } else { None };
     if service_to_seal.is_none() {
-        // This task need not sign a list of instances after each batch of changes. So let the
-        // batches be written straight to the connection, which saves waking this task.
+        // The loop below signs the list of a service's instances after each batch of changes, but
+        // only if there is a `service_to_seal`. Without one, let the batches be written straight to
+        // the connection, which saves waking this task.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
@@ -89,7 +91,8 @@ async fn follow(
             Box::pin(send_seal(handler, service, caller)).await;
         }
         tokio::select! {
-            // After `send_directly`, this yields only the batches that could not be sent at once.
+            // If `reader` was told above to write batches straight to the connection, it yields
+            // only those that it could not write at once.
             batch = reader.next() => Box::pin(handler.send_rows(batch?.shared().clone())).await,
             () = next_seal_due => {}
         }

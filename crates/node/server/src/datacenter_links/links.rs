@@ -231,7 +231,8 @@ async fn test_peer(
             Err(error) if link > broken_stage(error) => {
                 direction.result(link, LinkState::Untested, "")
             }
-            // The connection has opened, or has failed only at a later stage.
+            // `link` is one stage of opening a connection, such as the TLS handshake. This stage
+            // has succeeded: the connection either opened, or failed at a later stage.
             _ => direction.result(link, LinkState::Ok, &endpoints),
         });
     }
@@ -424,7 +425,8 @@ fn primaries_to_compare<'a>(
     const NO_PRIMARY: &str = "";
     let are_both_set = !primary_here.is_empty() && !primary_there.is_empty();
     match (has_acl_here, has_acl_there) {
-        // A datacenter with ACLs needs a primary.
+        // With ACLs, both datacenters must get their ACL data from the same primary. So compare the
+        // two names even if one is empty.
         (true, true) => (primary_here, primary_there),
         // ACLs on only one side are a misconfiguration, which must show up as a mismatch.
         (true, false) => (primary_here, NO_PRIMARY),

@@ -133,9 +133,10 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 /// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
 /// report of the checks, also after a dry run or if obstacles block the promotion.
 ///
-/// A planned promotion that is not forced is only recorded, here and in the old primary. The task
-/// in `reconcile` then fetches the last changes and completes it. Every other promotion takes
-/// effect before this function returns.
+/// If the old primary is reachable and the operator does not force the promotion, this function
+/// only records the promotion in both datacenters. The task in `reconcile` then fetches the old
+/// primary's last changes and completes it. Otherwise the promotion takes effect before this
+/// function returns.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -170,8 +171,8 @@ async fn promote(
     if promotion::is_outdated(after_checks.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    // There is no claim to make if this datacenter is already the primary, and all reachable
-    // datacenters know that.
+    // `claim` is the announcement to the other datacenters that this one is the new primary. None
+    // is needed if this datacenter is already the primary, and all reachable datacenters know that.
     let Some(claim) = promotion::claim(after_checks.context(), &peers) else {
         return Ok(report);
     };
@@ -269,7 +270,8 @@ async fn check_promotion(
             Ok(None) => Err("it runs an earlier version".to_owned()),
             Err(error) => Err(error.to_string()),
         };
-        // A comparison that could not be made is itself an obstacle to the promotion.
+        // If our rows could not be compared with those of the datacenter `name`, it may have
+        // changes that we have missed. Report that as an obstacle to the promotion.
         let Err(failure) = compared else {
             continue;
         };
@@ -306,8 +308,9 @@ async fn hand_over(
         Ok(CallOutcome::Failed(reason)) => reason,
         Ok(_) => ClusterError::UnknownRequest.to_string(),
         Err(error @ ClusterError::Denied(_)) => error.to_string(),
-        // The primary may have stored the claim although its answer was lost. The promotion then
-        // completes without the operator.
+        // The primary may have stepped down although its answer was lost. In that case, this
+        // datacenter later learns from the primary's status that it is the successor, and completes
+        // the promotion.
         Err(error) => format!("{error}. If it has done so after all, the promotion ends by itself"),
     };
     Err(HandOverError {
@@ -323,8 +326,9 @@ async fn record_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Makes one attempt to store the new primary's claim in this datacenter. Returns true if the claim
-/// is stored, even by a concurrent call, and false if the attempt must be repeated.
+/// Makes one attempt to store `claim`, the record that names a new primary, in this datacenter.
+/// Returns true if the record is stored, even by a concurrent call, and false if the attempt must
+/// be repeated.
 async fn try_record_claim(server: &Server, claim: &Claim) -> Result<bool, CallError> {
     let current = CurrentContext::of(server);
     if current.context().claim() == Some(claim) {
@@ -345,8 +349,11 @@ async fn store_ownership(server: &Server, command: Command) -> Result<bool, Call
         .map_err(|error| error.to_string().into())
 }
 
-/// Calls `attempt` until it returns true, at most `ATTEMPTS_MAX` times. `attempt` must build its
-/// command from the current state each time, because an outdated command would be ignored again.
+/// Calls `attempt` until it returns true, at most `ATTEMPTS_MAX` times.
+///
+/// `attempt` should propose a command, and return whether the state machine has applied it. The
+/// state machine ignores a command that is based on outdated state, so `attempt` must build a new
+/// one each time.
 async fn retry_until_stored<F>(mut attempt: impl FnMut() -> F) -> Result<(), CallError>
 where
     F: Future<Output = Result<bool, CallError>>,

@@ -219,8 +219,10 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
             // There is no `answer` if the primary runs a version that is too old for the query.
             answer.is_some_and(|answer| !answer.has_news)
         } else {
-            // There is no log position yet from which to ask the primary for newer changes, so rely
-            // on the replication task's status. The mesh does not wait for ACL data.
+            // The first replication of `scope` has not finished, so there is no log position from
+            // which to ask the primary for newer changes. Treat ACL data as up to date regardless,
+            // because the service mesh can start without it. For other data, rely on the
+            // replication task's status.
             scope == CopyScope::Access || has_task_caught_up(server, &scope)
         };
         if !is_scope_current {

@@ -64,8 +64,9 @@ async fn ask_progress(
 ) -> Result<Progress, ClusterError> {
     let remote = link(server, name).await?;
     let view = server.view();
-    // Identifying the purge to another datacenter takes a record of this datacenter's writes. That
-    // record begins once all of our servers are upgraded.
+    // A purge has erased old KV values here. To ask whether the remote datacenter has replicated
+    // it, we name the purge by its position in our write history. This datacenter keeps that
+    // history only once all of its servers are upgraded.
     let are_all_upgraded = view.copies().has_begun();
     if are_all_upgraded {
         let source = server.profile.datacenter.clone();
@@ -95,7 +96,8 @@ async fn ask_progress(
     let outcome = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
-    // An `incomplete` report leaves out replicated prefixes that the caller may not read.
+    // The remote datacenter's report lists the key prefixes that it replicates. If the report is
+    // `incomplete`, ACLs have hidden some of them, so assume that it replicates the purged keys.
     let may_replicate = matches!(outcome, CallOutcome::Report(report)
         if report.incomplete || report.key_copies().next().is_some());
     if may_replicate {
@@ -123,7 +125,8 @@ pub(super) async fn await_write(
     if has_arrived {
         return Ok(());
     }
-    // The version of this datacenter's servers only selects the advice for the operator.
+    // The write has not arrived in time. Tell the operator the likely cause: replication is
+    // lagging, or some of this datacenter's servers are too old to track which writes have arrived.
     let are_all_upgraded = server.view().copies().has_begun();
     Err(if are_all_upgraded {
         "its copy lags behind. It erases them when it has caught up"
@@ -147,11 +150,13 @@ fn is_any_copy_behind(
             continue;
         };
         let is_behind = if fetched_from == writer {
-            // For keys that come straight from the writer, we record which writes have arrived.
+            // We replicate these keys directly from the datacenter that made `write`, so we have a
+            // record of which of its writes have arrived.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // The keys come through another datacenter, so a particular write cannot be checked.
-            // If they originate at the writer, assume that it has arrived while replication works.
+            // We replicate these keys from a third datacenter, so we cannot check whether `write`
+            // has arrived. Assume that it is missing only if that datacenter gets the keys from
+            // `writer`, and our replication is not working.
             is_relayed_from(&current, &scope, writer) && !is_replication_working(server, &scope)
         };
         if is_behind {

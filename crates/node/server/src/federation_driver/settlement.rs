@@ -27,18 +27,21 @@ use super::reconcile::{self, ATTEMPTS_MAX};
 use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
-/// A scope whose copy has caught up with its source, with the heads (log position and seen writes)
-/// that other datacenters have reported for it.
+/// A set of replicated rows (`scope`) for which this datacenter has waited until it caught up with
+/// the datacenter `source`. The other fields hold what other datacenters have reported about their
+/// logs. Those reports show whether our versions of the rows can safely overwrite the ones in
+/// `source`.
 struct AwaitedScope {
     scope: CopyScope,
     source: String,
     source_head: SourceHead,
-    /// For each third datacenter (neither this one nor `source`), its name and its report of which
-    /// writes it has seen. The reports are used to check that overwriting rows in `source` undoes
-    /// no newer write. Empty if the operator has skipped that check by listing the rows by name.
+    /// The name of each datacenter other than this one and `source`, with its report of which
+    /// writes it has seen. When an operator resolves conflicts by overwriting rows in `source` with
+    /// ours, the reports show whether that would undo a newer write. The list is empty if the
+    /// operator has named the rows one by one, which counts as consent to that risk.
     ///
-    /// If fetching the reports has failed, the error is stored rather than returned at once,
-    /// because it matters only if a row to be overwritten belongs to `scope`.
+    /// A failure to fetch the reports is stored rather than returned at once, because the reports
+    /// may turn out not to be needed.
     peer_heads: Result<Vec<(String, SourceHead)>, SettleError>,
 }
 
@@ -56,13 +59,17 @@ pub(super) fn list(
     }
 }
 
-/// Settles the conflicts that `settlement` selects, and returns them. `settlement.keep` says
-/// whether the copy's rows or the source's rows win.
+/// Resolves the replication conflicts that `settlement` selects, and returns them. A conflict is a
+/// row that differs between this datacenter and the *source*, from which it replicates the row.
+/// `settlement.keep` says whose version wins.
 ///
-/// 1. Choose the rows. If the copy wins, let it catch up with its source, and choose again among
-///    the rows that have caught up. That second choice is what gets written.
-/// 2. If the copy wins, overwrite the chosen rows in the source.
-/// 3. Settle the chosen rows in this datacenter, and wait briefly for their conflicts to end.
+/// If the source's version wins, it overwrites ours. If ours wins (`Side::Copy`), the steps are:
+///
+/// 1. Wait until replication has caught up with the source.
+/// 2. Select the conflicts again, because some may have appeared or ended during the wait.
+/// 3. Overwrite the selected rows in the source.
+///
+/// In both cases, the function then waits briefly for the conflicts to end.
 pub(super) async fn settle(
     server: &Server,
     caller: &Caller,
@@ -123,9 +130,12 @@ pub(super) async fn settle(
     Ok(settled)
 }
 
-/// True if the copy of `scope` must catch up with its source before the `chosen` rows are settled.
-/// If no row was chosen, every scope must, because the conflicts that the operator means may appear
-/// only once replication has caught up.
+/// An operator wants to resolve the conflicts in `chosen` by overwriting another datacenter's rows
+/// with ours. Returns true if replication of the rows in `scope` must catch up first, so that no
+/// recent change is undone.
+///
+/// If `chosen` is empty, the result is true, because the conflicts that the operator means may
+/// appear only once replication has caught up.
 fn must_await(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
     chosen.is_empty() || has_chosen_row(scope, chosen)
 }
@@ -282,8 +292,8 @@ async fn await_changes(
     }
 }
 
-/// Builds the message that refuses `-keep=copy`, because the copy may lack recent changes of the
-/// datacenter `source`.
+/// Builds the error for an operator who wants to resolve conflicts by overwriting rows in the
+/// datacenter `source` with ours (`-keep=copy`), while ours may lack recent changes from `source`.
 fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     format!(
         "this copy may lack changes of {source}, which -keep=copy would undo: {reason}. Nothing \
@@ -368,8 +378,12 @@ async fn overwrite_source(
     Ok(())
 }
 
-/// Settles the conflicts of the rows in `chosen` in this datacenter, and retries if a concurrent
-/// write changes them. If the copy's rows win, the caller must first call `overwrite_source`.
+/// Applies an operator's decision about the conflicting rows in `chosen` to this datacenter, and
+/// retries if a concurrent write changes them. `keep` says whether our version or that of the
+/// datacenter `source` wins.
+///
+/// This function does not write to `source`. So if our version wins, the caller must first send it
+/// there with `overwrite_source`.
 async fn settle_here(
     server: &Server,
     scope: &CopyScope,

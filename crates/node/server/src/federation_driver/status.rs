@@ -155,8 +155,8 @@ pub(super) fn subject(scope: &CopyScope) -> String {
 /// `wanted_prefix` limits the report to some keys, and is empty to report everything. A caller
 /// without `permissions` sees only what `/v1/acl/replication` shows to everybody.
 ///
-/// A copy's error text is its own failure, or else another server's bad replication token. A
-/// summary of its differences is appended.
+/// Each kind of replicated data has an `error` text. It says why replication is failing, and
+/// summarises the rows that differ between the two datacenters.
 pub fn report(
     server: &Server,
     wanted_prefix: &str,
@@ -213,8 +213,9 @@ pub fn report(
     }
 }
 
-/// Decides whether the copy of `scope`, whose name is `prefix`, belongs in a report about the keys
-/// under `wanted_prefix`. `may_read` tells whether the caller may see the status of a key prefix.
+/// Decides whether the replication status of the rows in `scope` belongs in a report about the keys
+/// under `wanted_prefix`. If those rows are KV keys, `prefix` is their common prefix. `may_read`
+/// tells whether the caller may see the status of a key prefix.
 fn inclusion(
     scope: &CopyScope,
     prefix: &str,
@@ -246,8 +247,12 @@ fn inclusion(
 /// entries, and each KV prefix), for diagnosing the cluster. The error messages do not name
 /// individual rows.
 ///
-/// A copy's `failure` is the first of these that exists: its own failure, another server's bad
-/// replication token, or its pending revocations.
+/// The `failure` of a status describes the first of these problems that applies:
+///
+/// 1. Replication of that data is failing.
+/// 2. Another server of this datacenter has a replication token that does not work. This is
+///    reported in only one status.
+/// 3. Tokens were revoked here, and the primary datacenter has not deleted them yet.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();

@@ -131,7 +131,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => rules::step(current.context(), answer),
-                // A token from the plain ACL query is stored only once its policies and roles have
+                // An older version of Tribune is involved, so the token was read from the primary
+                // without the replication protocol. Store it only once its policies and roles have
                 // been replicated. Without one of its deny rules, the token could allow too much.
                 None => rules::earlier_step(current.context(), legacy_token.as_ref()?),
             };

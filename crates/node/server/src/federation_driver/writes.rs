@@ -97,11 +97,13 @@ pub async fn write(
     }
 }
 
-/// True if `Refusal::NotOwner` is returned as it is, because the sender of `command` acts on it.
+/// A write is refused with `Refusal::NotOwner` if it reaches a datacenter that is not the primary.
+/// Returns true if the sender of `command` handles that refusal itself, so that this server should
+/// pass it back instead of retrying or failing the write.
 ///
-/// A secondary sends the write to the primary that the refusal names. A change of configuration
-/// entries comes from a server's mesh code, which must compute it again, because the entries on
-/// which it was based may have changed.
+/// A secondary datacenter sends the write to the primary that the refusal names. A change of
+/// configuration entries comes from a server's mesh code, which must compute it again, because the
+/// entries on which it was based may have changed.
 fn sender_handles_not_owner(sender: WriteSender, command: &Command) -> bool {
     sender == WriteSender::Secondary || matches!(command, Command::Entries(_))
 }
@@ -166,8 +168,10 @@ async fn attempt(
         // The write deletes a row that exists here, but that the primary datacenter never had.
         Route::PrimaryAndHere => {
             let outcome = write_here().await?;
-            // Other secondaries may have the deleted row too, so let the primary replicate the
-            // deletion to them. Ignore a failure, because the client gets the local result.
+            // We have just deleted a row that the primary never had. Other secondaries may have
+            // that row too, so send the deletion to the primary, which replicates it to them.
+            // Ignore a failure, because the client is only told whether the deletion here has
+            // worked.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),

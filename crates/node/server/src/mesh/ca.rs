@@ -208,8 +208,7 @@ fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSetting
 }
 
 /// Stores `ca`. If `root` differs from the active root, it is cross-signed and becomes the active
-/// one. Fails if another write has changed the CA since `view`, even if the cross-signing has read
-/// a newer state.
+/// one. Fails if another write has changed the CA since `view` was read.
 async fn apply_change(
     server: &dyn MeshHost,
     view: &View,
@@ -297,7 +296,9 @@ async fn cross_sign(
     // Some datacenters are not known to have the current root, so they might be unable to verify
     // certificates from its replacement. That information may be outdated: ask them and retry.
     ledger::survey(server, lagging.0).await?;
-    // The survey stores the answers, so the second attempt needs a state that includes them.
+    // `ledger::survey` has asked other datacenters which CA roots they trust, and has written their
+    // answers to the cluster's state. Read the state again, so that the root's replacement is
+    // planned with those answers.
     let view = newest_view(server).await?;
     Ok(plan_rotation(server, &view, &cross_signed)?)
 }
@@ -413,8 +414,9 @@ pub(super) async fn sign_leaf(
     let trust = view.trust();
     check_host_names(&view, service, host_names)?;
 
-    // The key of `local_root` signs, under `issuer`: that root's own certificate, or in a secondary
-    // its intermediate. The root that proxies trust supplies the trust domain.
+    // The service's certificate is signed with the private key of `local_root`. `issuer` is the CA
+    // certificate for that key: the root certificate in the primary datacenter, or an intermediate
+    // in a secondary. The trust domain comes from the root that proxies trust.
     let snapshot = server.context();
     let issuer = signing_certificate(&snapshot, view.mesh_ca(), local_root);
     let (Some(issuer), Some(trusted_root)) = (issuer, trust.active()) else {
@@ -527,8 +529,9 @@ pub(super) async fn sign_intermediate(
     request: &[u8],
 ) -> Result<MeshOutcome, MeshError> {
     let view = signing_view(server).await?;
-    // A newly promoted primary holds the previous primary's roots until all its servers are
-    // upgraded. Only then can it create the root with which to sign an intermediate.
+    // A datacenter that has just become the primary needs a root of its own to sign an
+    // intermediate. Older versions of Tribune cannot store that root. So until all its servers are
+    // upgraded, the datacenter has only the previous primary's roots.
     let has_roots_of_old_primary = view.mesh_ca().primary.is_some();
     if has_roots_of_old_primary {
         return Err("the new primary has no root yet: all its servers need this version".into());

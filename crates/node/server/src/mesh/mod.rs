@@ -210,8 +210,8 @@ async fn carry_out(
     }
     let are_all_upgraded = server.await_upgrade().await;
     if !are_all_upgraded {
-        // The cause may be a missing leader rather than an older server. `newest_view` returns the
-        // right error in that case.
+        // The wait for all servers to support the mesh has timed out. That can also happen because
+        // there is no leader, in which case `newest_view` returns a more accurate error.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }

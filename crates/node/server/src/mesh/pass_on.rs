@@ -63,8 +63,9 @@ pub(super) async fn write(
         },
     }
 
-    // The deletion has been sent to the primary. Replication may leave this datacenter's entry
-    // alone, so delete it here too, unless it has disappeared during the wait.
+    // The deletion has been sent to the primary, but our version of the entry differs from the
+    // primary's. Replication may keep such an entry for an operator to review. So delete it here
+    // too, unless it has disappeared while we waited for the primary's answer.
     let is_gone_here = current_route() == EntryRoute::Primary;
     if is_gone_here {
         return Ok(MeshOutcome::Written(Vec::new()));

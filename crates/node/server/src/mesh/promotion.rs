@@ -87,7 +87,8 @@ pub(crate) async fn obstacles(
     } else {
         None
     };
-    // Read the state only now, so that it includes what the fetch has stored.
+    // The code above may have fetched the primary's CA settings and stored them. Read the state
+    // afterwards, so that it includes those settings.
     let view = server.state();
     let stored_copy = &view.connect().ledger().primary_settings;
     let shared_by_primary = fetched.as_ref().unwrap_or(stored_copy);
@@ -138,8 +139,8 @@ async fn fetch_and_try_to_store_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // Our own root can stand in for the primary's: `shared` uses the root only for the two
-        // fields that are set above.
+        // `shared` fills in the remaining fields. It expects the primary's root, but ours will do:
+        // the root affects only `has_own_key` and `has_own_root`, which are overridden here.
         ..settings.shared(config, view.connect().active()?)
     })
 }
@@ -196,11 +197,12 @@ fn merge_with_primary(
     Ok(merged)
 }
 
-/// Makes this datacenter's CA the root CA of the mesh, after a promotion. `old_primary_trust`
-/// contains the roots and the chain that this datacenter received from the old primary.
+/// Makes this datacenter's CA the root CA of the mesh, after this datacenter has become the
+/// primary. `old_primary_trust` contains the roots and the chain that it received from the old
+/// primary.
 ///
-/// Also returns `Ok` if a concurrent write has prevented the change. If the old primary had no
-/// active root, no new root is created.
+/// If a concurrent write changes the CA, this function stores nothing and still returns `Ok`,
+/// because the next call of `ca::signing_view` tries again.
 pub(super) async fn inherit(
     server: &dyn MeshHost,
     view: &View,
@@ -254,8 +256,9 @@ pub(super) async fn inherit(
         change.into(),
         old_primary_trust.roots.clone(),
     ));
-    // The takeover has no effect if a concurrent write has changed the CA. The next call of
-    // `ca::signing_view` then tries again, unless that write has completed the takeover.
+    // The command makes this datacenter's CA the root CA of the mesh. It has no effect if a
+    // concurrent write has changed the CA. The next call of `ca::signing_view` then tries again if
+    // necessary.
     let is_stored = propose(server, command).await?;
     if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");

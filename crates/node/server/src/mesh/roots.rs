@@ -99,8 +99,8 @@ fn has_roots_from_primary(view: &View) -> bool {
 /// that a newly promoted primary has a root of its own.
 async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // A primary that still stores the roots of another primary has only just been promoted.
-        // `signing_view` creates the root of its own that it needs.
+        // If this datacenter is the primary but still stores another primary's roots, it has only
+        // just been promoted. It needs a CA root of its own, which `signing_view` creates.
         let was_promoted = has_roots_from_primary(&server.view());
         if was_promoted {
             ca::signing_view(server).await?;
@@ -216,14 +216,13 @@ impl UpdateInputs {
 }
 
 /// Returns the CA roots that this secondary datacenter must trust and the certificate chain that it
-/// must sign with, or `None` if both are already stored. On the leader, there are three cases:
+/// must sign with, or `None` if both are already stored. If they are not, a follower returns an
+/// error. The leader reuses the current chain if it can, and otherwise asks the primary to sign a
+/// new intermediate certificate.
 ///
-/// - The chain can be reused, but the roots or the chain differ from the stored ones: return them.
-/// - Both are stored, and the intermediate certificate is valid: return `None`.
-/// - Otherwise, ask the primary to sign a new intermediate certificate.
-///
-/// `others_may_lack_root` says that another datacenter may still lack the primary's active root. It
-/// could not verify certificates under a newly promoted primary's root, so we keep our old chain.
+/// When the role of primary moves to another datacenter, the new primary creates a new root.
+/// `others_may_lack_root` says that some datacenter may not have received that root yet, and so
+/// could not verify certificates under it. We then keep our old chain.
 async fn wanted_trust(
     server: &Server,
     primary_name: &str,
@@ -251,8 +250,8 @@ async fn wanted_trust(
     });
     let is_stored = reusable.is_some() && reusable == view.mesh_ca().primary;
 
-    // Only the leader changes the roots. A follower reports a difference as an error, so that the
-    // operator sees it on this server too.
+    // Only the leader changes the stored roots. If they do not match the primary's, a follower
+    // returns an error, so that the operator sees the problem on this server too.
     if !current.context().is_leader {
         if is_stored {
             return Ok(None);
@@ -291,8 +290,10 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // The old primary has stepped down, and refuses to sign. Store its roots anyway, with an
-        // empty chain, or this datacenter would start a new trust domain once it is the primary.
+        // This datacenter is becoming the primary, and the old primary has stepped down, so it
+        // refuses to sign our intermediate certificate. Store its roots anyway, without an
+        // intermediate. Otherwise this datacenter would start a new trust domain once it is the
+        // primary.
         Err(MeshError::NotPrimary(_)) if is_promoted_without_roots(&current) => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),

@@ -155,9 +155,9 @@ impl Peers {
         // they may yet join the cluster.
         for (id, mut peer) in old_peers.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // Raft has just dropped this server from its list, and forgotten it. Reconnect,
-                // because Raft learns about a server only from the introduction on a new
-                // connection.
+                // Raft has just dropped and forgotten the server `id`, but that server is still in
+                // the gossip pool and may rejoin the cluster. Reconnect to it, because Raft learns
+                // about a server only when that server identifies itself on a new connection.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_listed = false;
                 peer.is_found = true;

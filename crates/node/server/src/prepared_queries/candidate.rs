@@ -88,7 +88,7 @@ pub(super) async fn candidate(
             let service_instances = cluster.read(instances_query(service_read), read).await?;
             let is_filtered = service_instances.shared().answer().is_filtered;
             let subset = None;
-            // This is `None` if ACLs hide all of those instances.
+            // `behind_proxies` stays `None` if ACLs hide all of the service's instances.
             behind_proxies = ServiceBehindProxies::new(&service_instances, is_filtered, subset);
         }
         rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();

@@ -66,8 +66,8 @@ fn may_be_caused_by_replaces(error: &Error, status: StatusCode) -> bool {
     let lacks_feature = matches!(error, Error::Unsupported(_));
     // If the CA creates the order but ignores the field, the ACME library returns an error.
     let has_ignored_field = status == StatusCode::CREATED;
-    // The CA may also refuse the field, perhaps because another order already replaces that
-    // certificate.
+    // The CA may also refuse the `replaces` field, perhaps because another order already replaces
+    // the certificate that the field names.
     lacks_feature || has_ignored_field || is_permanent_refusal(status)
 }
 

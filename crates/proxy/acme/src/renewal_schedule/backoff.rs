@@ -109,8 +109,8 @@ impl NameRecord {
         }
     }
 
-    /// Records the start of an attempt to order a certificate. The attempt is counted as an outage
-    /// right away, and the time of the retry (`retry_ms`) is set as if the CA had not answered.
+    /// Records the start of an attempt to order a certificate. The attempt is counted in advance as
+    /// one that the CA did not answer (`outages`), and the next attempt is scheduled accordingly.
     /// Otherwise, restarting a load balancer during an attempt would skip the backoff.
     pub fn begin(&mut self, now_ms: u64) {
         self.last_attempt_ms = now_ms;
@@ -130,7 +130,8 @@ impl NameRecord {
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
             _ => {
-                // `begin` has already counted this attempt as an outage of the CA.
+                // `begin` has added this attempt to `outages` in advance, in case the load balancer
+                // restarts during the attempt. Subtract it to get the number of earlier outages.
                 let earlier_outages = self.outages.saturating_sub(1);
                 pause_after_ms(OUTAGE_PAUSES_MS, earlier_outages)
             }

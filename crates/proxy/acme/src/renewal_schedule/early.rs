@@ -30,9 +30,10 @@ const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS,
 /// a row.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
-/// Once the CA has refused more orders than this for a host name, clients' visits trigger no more
-/// retries. This stays well below the 1,152 consecutive failed validations after which Let's
-/// Encrypt blocks a name. It forgives only one of those per day.
+/// A client's TLS handshake for a host name can trigger the retry of a failed order, but only until
+/// the CA has refused more orders than this for the name. The limit stays well below the 1,152
+/// consecutive failed validations after which Let's Encrypt blocks a name. Let's Encrypt lowers its
+/// count of those failures by only one per day.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -84,8 +85,9 @@ pub(crate) struct ReachabilityHints<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The ACME challenge type whose port the CA can probably reach now. With `None`, the retry
-    /// avoids the type that failed in the last attempt.
+    /// The ACME challenge type with which to order the certificate again. Its port has just been
+    /// opened or has been reached by a client, so the CA can probably reach it too. `None` means to
+    /// avoid the type that failed in the last attempt.
     pub challenge: Option<ChallengeKind>,
     /// Selects the order's rate limit. An early retry is likely to succeed, so it gets a more
     /// generous limit than [`OrderKind::Retry`].
@@ -111,11 +113,12 @@ impl FailedValidations {
     /// Records that the CA has failed to validate a host name, and returns the time at which the CA
     /// allows the next validation.
     ///
-    /// `refusals` counts the refused orders for this host name, including the one that has just
-    /// failed. A failed validation is only one kind of refusal, and the only kind that adds debt.
+    /// `refusals` counts the orders for this host name that the CA has refused for any reason,
+    /// including the order that has just failed.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
-        // Cap the debt from earlier failures, because it may have been stored by another load
-        // balancer whose clock is far ahead.
+        // The CA limits failed validations, and forgives them at a fixed rate. The debt is the time
+        // until it has forgiven all earlier ones. Cap that time, because `forgiven_at_ms` may have
+        // been stored by another load balancer whose clock is far ahead.
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
         let debt_ms = earlier_debt_ms + DEBT_PER_FAILURE_MS;
         self.forgiven_at_ms = now_ms + debt_ms;
@@ -138,11 +141,12 @@ impl FailedValidations {
         allowed_at_ms
     }
 
-    /// Returns how long a retry that a client's TLS handshake triggers must wait for room in the
-    /// CA's limit on failed validations.
+    /// After a failed validation, a client's TLS handshake can trigger a new certificate order.
+    /// Returns how long that order must wait to stay within the CA's limit on failed validations.
     ///
-    /// If port 80 or 443 has not been tried, the operator may fix the failure by opening it, and we
-    /// then want to order again at once. So such a retry must leave room for one more failure.
+    /// If the load balancer has not yet listened on both port 80 and port 443, the operator may fix
+    /// the validation by opening the missing port. We then want to order again at once, so an order
+    /// that a client triggers must leave room for one more failure.
     fn wait_to_keep_reserve_ms(&self, debt_ms: u64) -> u64 {
         let has_untried_port = self.ports.len() < VALIDATION_PORTS.len();
         let reserved_failures = u64::from(has_untried_port);
@@ -167,8 +171,9 @@ impl FailedValidations {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
                 challenge: Some(challenge),
-                // The old failure says nothing about a newly opened port. So use the rate limit of
-                // a first order, which is more generous than that of a retry.
+                // The load balancer has opened port 80 or 443 since validation last failed, so the
+                // next order may well succeed. Use the rate limit of a first order, which is more
+                // generous than that of a retry.
                 order_kind: OrderKind::First,
             });
         }

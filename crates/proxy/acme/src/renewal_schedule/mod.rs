@@ -198,7 +198,8 @@ fn deletion_time_ms(record: &NameRecord) -> u64 {
         Some(issued) => issued.not_after_ms,
         None => record.retry_ms,
     };
-    // This also covers a name whose record has no certificate because its private key was lost.
+    // `record.certificate` is also `None` if the host name had a certificate that the KV store has
+    // lost. So ask `order_kind`, which returns `Renewal` in that case too.
     let has_had_certificate = record.order_kind() == OrderKind::Renewal;
     let kept_days = if has_had_certificate {
         KEPT_DAYS

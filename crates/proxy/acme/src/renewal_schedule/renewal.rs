@@ -61,7 +61,8 @@ impl IssuedCertificate {
         let elapsed_ms = stated_life_ms.saturating_sub(remaining_ms);
         let is_fresh = remaining_ms > 0 && elapsed_ms <= BACKDATING_MS_MAX;
         let life_ms = if is_fresh {
-            // More than the stated lifetime remains if the certificate is not valid yet.
+            // A certificate that is not valid yet has more time remaining than its stated lifetime.
+            // Take the minimum, so that the time before it becomes valid does not count.
             stated_life_ms.min(remaining_ms)
         } else {
             stated_life_ms

@@ -223,8 +223,9 @@ impl NewConnection<'_> {
         if let Some(plain) = plain {
             return Ok(self.pass_through(plain));
         }
-        // A PostgreSQL client asks for TLS in a message of its own before the handshake. There is
-        // no plain route to a database server that would answer that request, so accept it here.
+        // A PostgreSQL client asks for TLS in a message of its own before the handshake. At this
+        // point, no route passes the raw connection to a database server that could answer that
+        // message. So the load balancer answers it itself.
         if expects_tls && self.start.accept_postgres().await? {
             self.is_postgres = true;
             return self.admit_with_tls(NO_PLAIN_ROUTE).await;

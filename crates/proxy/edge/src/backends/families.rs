@@ -63,8 +63,8 @@ struct FamilyKey {
     /// timeouts and TLS settings for service instances do not apply to it.
     is_external: bool,
     /// The service, tags and filter that select the instances. They appear in the error message
-    /// when no instance is available. Backends with equal keys share their settings, including
-    /// these values, so backends that select different instances need different keys.
+    /// when no instance is available. Backends with an equal `FamilyKey` share that message, so
+    /// this field keeps apart the backends that select different instances.
     selected: Option<Selected>,
 }
 

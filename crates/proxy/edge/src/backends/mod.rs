@@ -57,8 +57,9 @@ pub(crate) struct Backends {
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
-    /// Delivers each service that a request's host has newly selected, so that a catalog query for
-    /// its instances can be started.
+    /// With the setting `service = "*"`, the host name of a request names the service to forward it
+    /// to. This channel delivers a service when a request first names it, so that a catalog query
+    /// for its instances can be started.
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
@@ -267,7 +268,9 @@ impl Backends {
         let now = now();
         let slots = self.slots_of(service).filter(|slot| slot.is_declared());
         let departed_nodes = &rows.left;
-        // Ask each backend when its grace period would end if it were given no instances now.
+        // When a backend loses all its instances, it may keep using them for a grace period. To
+        // learn when that period ends without changing the backend, compute what it would do with
+        // an empty list.
         let ends = slots.filter_map(|slot| {
             let without_instances = slot.selection()?.follow(&[], departed_nodes, now);
             without_instances.away_until()
@@ -383,8 +386,9 @@ impl Backends {
     fn fill_service(&self, service: &str, removed: &[Arc<Slot>], table: &Table) {
         let mut shared_targets = self.targets_by_sharing_key(service, removed);
 
-        // The rows with the service's tags say which instances belong to each declared backend.
-        // The addresses may come from other rows: in the mesh, they are those of the sidecars.
+        // A service can define routes in its service tags. Group its instances by the backends that
+        // their tags name. The addresses to connect to are looked up separately below, because in
+        // the mesh they are those of the sidecars.
         let declared_rows = self.declared.get(service);
         let tagged_by_backend = match declared_rows {
             Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
@@ -406,7 +410,8 @@ impl Backends {
                         among,
                     });
             let mut selection = address_rows.follow(&backend.selection(), &slot.key, tagged);
-            // Use one state for each instance in all backends that connect to it in the same way.
+            // Backends with the same connection settings and port share what they know about each
+            // instance, such as its counters and whether it is ejected.
             selection.share(
                 shared_targets
                     .entry(sharing_key(slot, &backend))
@@ -416,8 +421,10 @@ impl Backends {
         }
     }
 
-    /// Collects the state of each instance in the `removed` and the remaining backends of
-    /// `service`. The inner maps are keyed by instance id.
+    /// Collects what the `removed` and the remaining backends of `service` know about each
+    /// instance, such as whether it is ejected, so that the updated backends can keep that state.
+    /// The result is grouped by the backends' connection settings and port, and then by instance
+    /// id.
     fn targets_by_sharing_key(
         &self,
         service: &str,
@@ -439,8 +446,11 @@ impl Backends {
         shared_targets
     }
 
-    /// Returns the catalog rows with the addresses to which a backend connects: the result of its
-    /// own query if it has one, and otherwise `declared_rows`, which were read with the tags.
+    /// Returns the catalog rows with the addresses to which a backend connects.
+    ///
+    /// Most backends get these rows from a catalog query of their own. A backend that service tags
+    /// define needs none, unless it connects to sidecars. It uses `declared_rows`, the instances
+    /// from which those tags were read.
     fn address_rows<'a>(
         &'a self,
         slot: &Slot,

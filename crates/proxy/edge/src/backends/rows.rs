@@ -199,16 +199,19 @@ impl Rows {
         }
 
         let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // A mesh service may set a panic threshold on its sidecar proxies, which are not in these
-        // rows. So assume that every mesh service has one.
+        // If too few instances are healthy, a panic threshold sends requests to unhealthy ones too.
+        // A mesh service may set that threshold on its sidecar proxies, but `self.rows` holds only
+        // the service's own instances. To be safe, assume that every mesh service has a threshold.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
         for (RowContents { row, tags }, keys) in rows {
             let are_tags_in_effect = has_healthy_declarer(tags);
             for key in keys.iter() {
                 let has_rules_of_others = !are_tags_in_effect && healthy_backends.contains(key);
-                // Only a panic threshold sends requests to a critical instance while the backend
-                // has healthy ones. Without one, the instance can stay in the backend.
+                // If `has_rules_of_others` is true, this instance is critical, and the backend's
+                // access rules come from healthy instances with other tags. Those rules may be too
+                // lax for this instance. So leave it out if a panic threshold could send it
+                // requests although it is critical.
                 if has_rules_of_others && may_panic(key) {
                     continue;
                 }
@@ -231,9 +234,10 @@ impl Rows {
         key: &BackendKey,
         tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        // For a route into the mesh, `self` is the catalog's list of sidecars, and `tagged` comes
-        // from its list of the service's own instances. Treat a node as departed if either list
-        // says so. Likewise, report a missing ACL permission if either list could not be read.
+        // If the backend connects through the service mesh, two catalog queries are involved:
+        // `self` lists the sidecars, and `tagged.among` lists the service's own instances. Treat a
+        // node as departed if either list says so. Likewise, report a missing ACL permission if
+        // either list could not be read.
         let rows_with_tags = tagged.as_ref().map(|tagged| tagged.among);
         let rows = self.members_of(key, tagged);
         let departed_nodes = self

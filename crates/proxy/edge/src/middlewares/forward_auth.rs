@@ -236,7 +236,6 @@ impl ForwardAuth {
         if PER_MESSAGE_HEADERS.contains(&name) {
             return false;
         }
-        // `are_alike` is `is_spelling_of` in both directions, so either name may be the variant.
         if response_headers
             .iter()
             .any(|listed| are_alike(name, listed))

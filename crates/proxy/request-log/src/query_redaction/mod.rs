@@ -37,10 +37,11 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Replaces the user and password in a `Referer` or `Host` value with `REDACTED`.
+/// Replaces the user and password in a `Referer` or `Host` value with `REDACTED`. A value without a
+/// login is returned unchanged.
 ///
-/// A value without a login is returned unchanged, including its query. In any other value, secrets
-/// in the query are redacted first, since one of them may contain an `@`.
+/// A login ends with `@`, but a secret in the query may contain an `@` too. So those secrets are
+/// redacted first, to keep a part of one from being mistaken for the host.
 pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     if !url.contains(&b'@') {
         return url.into();
@@ -57,8 +58,9 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     let safe_url = if redacted.contains('@') {
         replace_login(&redacted, "REDACTED@")
     } else {
-        // `redact` has removed the `@`, as it does for a password that contains `?token=`. The
-        // start of the password remains, but is no longer recognisable as a login, so hide it all.
+        // The `@` that ends the login is gone. This happens if the password contains something like
+        // `?token=`, because `redact` takes what follows for a secret and removes it. The start of
+        // the password remains but cannot be located, so hide the whole URL.
         "REDACTED".into()
     };
     safe_url.into_owned().into_bytes().into()

@@ -264,7 +264,8 @@ fn consul(server: &Server) -> ConsulFacts {
         // cluster that were seen in the gossip pool earlier (`were_met`).
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
-        // The servers of another cluster, if this server leaves Consul's agents to that one.
+        // Consul's agents must use only one of the Tribune clusters that share a gossip pool. If
+        // they should use a cluster other than ours, this names that cluster's servers.
         preferred_servers: others.preferred,
         has_clients: !census.consul_clients.is_empty(),
         serving: living_server_names(&servers, true),

@@ -38,8 +38,8 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of answers that are cached for one round. Callers who may see different parts
-/// of the diagnosis need separate answers.
+/// The maximum number of answers that are cached until the facts about the cluster's health are
+/// gathered again. Callers who may see different parts of the diagnosis need separate answers.
 const ANSWERS_MAX: usize = 16;
 
 /// Returns the diagnosis that a caller with these permissions may see, as JSON.
@@ -85,7 +85,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let basis = current_basis(server);
     // An election may happen while the facts are gathered, so note the Raft term before and after.
     let term_before = server.shared.role().term;
-    // This waits briefly for an election, unless the previous round found no leader either.
+    // If there is no leader, this waits briefly for one, so that a normal election is not reported
+    // as a problem. It skips the wait if the previous diagnosis already found no leader.
     let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
@@ -151,8 +152,9 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             drop(fresh_round(server).await);
             sleep(ROUND_AGE_MAX).await;
 
-            // Drop the round once it is outdated. It refers to an old version of the cluster's
-            // state, and so keeps deleted rows in memory.
+            // `memory.round` caches the facts from the last diagnosis. Drop it once it is outdated,
+            // because it refers to an old version of the cluster's state, and so keeps deleted rows
+            // in memory.
             let mut memory = diagnosis_state(server).memory.lock().await;
             drop(memory.round.take_if(|round| !is_fresh(round, server)));
             drop(memory);
