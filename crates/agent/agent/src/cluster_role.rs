@@ -365,8 +365,9 @@ fn spawn_announcers(
         consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
     spawn_until(shutdown, tasks, offer_to_consul);
 
-    // Only client agents use the earlier cluster and the number of servers that
-    // `own_cluster::publish` saves with the cluster's id, so a server passes placeholders.
+    // `own_cluster::publish` saves the cluster's id, along with two values that only client agents
+    // need: the cluster that the agent belonged to before this one, and the number of servers. A
+    // server passes placeholders for those two.
     let earlier_cluster = None;
     let cluster_size = 0;
     let describe = move |tag: &ClusterTag| (*tag, earlier_cluster, cluster_size);

@@ -159,8 +159,7 @@ impl Listeners {
         Ok(tls)
     }
 
-    /// Opens one listener. `purpose` names it in messages, such as "HTTP". If the address is in
-    /// use, binding is retried for a while, unless `purpose` is `GRPC`.
+    /// Opens one listener. `purpose` names it in messages, such as "HTTP".
     async fn bind(
         &mut self,
         address: &ListenAddress,

@@ -45,7 +45,8 @@ const SCAN_PAUSE: Duration = Duration::from_millis(100);
 const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping agent waits for its sidecars to finish their requests.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
-/// The version of a plan that was reduced to its intentions. With its real version, the proxy would
+/// If a proxy's configuration (its plan) does not fit into the memory budget, the proxy gets only
+/// the intentions from it, under this version number. With the real version number, the proxy would
 /// report that it has applied the whole plan.
 const NO_PLAN_VERSION: u64 = 0;
 
@@ -222,9 +223,12 @@ async fn forward_updates(
     }
 }
 
-/// Forwards the updates of one subscription to the proxy. Returns when the subscription ends, or
-/// when there is memory again for a plan that the proxy has missed. The caller then subscribes
-/// again, which resends the whole plan.
+/// Forwards the updates of a proxy's configuration from one subscription to the proxy, until the
+/// subscription ends.
+///
+/// If a configuration exceeds the memory budget, the proxy gets only its intentions. Once the whole
+/// configuration fits again, this function returns early, so that the caller subscribes anew and
+/// receives all of it.
 async fn forward_subscription(
     api: &Api,
     mut updates: Updates,
@@ -302,8 +306,9 @@ impl SidecarMemory {
         }
 
         self.routing_bytes = routing_bytes;
-        // A proxy that is behind stays so, even though this plan fits: the subscription does not
-        // repeat the parts of an earlier plan that were dropped. Only a new one does.
+        // `catch_up_bytes` is set if parts of an earlier configuration were dropped for lack of
+        // memory. Keep it set, although `plan` fits into memory: the proxy still lacks those parts,
+        // and only a new subscription sends them again.
         if self.catch_up_bytes.is_some() {
             self.catch_up_bytes = Some(plan_bytes);
         }

@@ -68,8 +68,8 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
 /// Fails if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
 /// isolate the agent.
 fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    // If this agent has replaced a Consul agent, its default label does not depend on
-    // `serve_consul_agents`.
+    // If this agent has replaced a Consul agent, `gossip_label` is empty by default, whatever the
+    // value of `serve_consul_agents`. So there is no change of the label to check for.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
@@ -80,8 +80,8 @@ fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
 fn check_gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let node = &config.node;
-    // One gossip tag holds the node id. All node ids have the same length, so a random id can stand
-    // in for the real one.
+    // Only the size of the gossip tags is checked here. One tag holds the node id, and all node ids
+    // have the same length, so a random id gives the same size as the real one.
     let node_id = None;
     let identity = Identity::fresh(node_id);
     let gossips_on_wan = config.role.server && network.serf_wan.is_some();

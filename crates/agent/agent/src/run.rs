@@ -266,8 +266,9 @@ async fn serve(
 /// Fails if a change of `serve_consul_agents` would isolate the agent. That setting changes the
 /// default `gossip_label`, and agents with different labels cannot talk to each other.
 fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    // An agent that has replaced a Consul agent has no default gossip label, whatever the value of
-    // `serve_consul_agents`. So changing that setting cannot isolate the agent.
+    // Changing `serve_consul_agents` normally changes the default `gossip_label`. There is nothing
+    // to check if this agent has replaced a Consul agent, because its label is then empty by
+    // default with either value.
     if tribune_takeover::has_taken_over(config) {
         return Ok(());
     }

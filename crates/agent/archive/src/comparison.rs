@@ -115,7 +115,9 @@ impl Comparison {
         self.put_row(side, row);
     }
 
-    /// Records the items that `row` contains, each under its name.
+    /// Records a hash of the contents of `row` for one side of the comparison (the backup file or
+    /// the cluster). A row holds one or more items, such as a KV key or an intention. Each item is
+    /// recorded under its name, so that it can be compared with the other side's item of that name.
     fn put_row(&mut self, side: Side, row: &Row) {
         // The arms that return early record their rows themselves. The others yield the name under
         // which the row's JSON is recorded below.

@@ -86,7 +86,8 @@ pub(crate) async fn keep(
         usage.copied = copied_ids(&current);
     }
 
-    // The agents' reports may have cleared some tokens, so assess the risk again.
+    // The restore keeps the tokens that agents have reported as in use. Check whether it would
+    // still remove or weaken any other token, because an agent that did not answer may be using it.
     let may_lose_used_tokens = endangers_tokens(&current, restored, &usage);
     let mut changes = keep_needed(&current, (restored, saved_at), &usage);
     if may_lose_used_tokens {
@@ -119,9 +120,9 @@ async fn add_tokens_known_to_leader(
 /// Returns true if the restore would remove or weaken an ACL token that no agent has reported. Such
 /// a token could belong to an agent that did not answer.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
-    // `at_risk` includes the tokens that are copied from the primary datacenter. Leave them out
-    // here, because replication brings them back. `usage.copied` lists them by accessor id, so each
-    // id must be converted to a fingerprint.
+    // `at_risk` returns the tokens that the restore would remove or weaken, as fingerprints (hashes
+    // of their secrets). Leave out the tokens in `usage.copied`, because replication brings them
+    // back from the primary datacenter.
     let mut tokens_still_at_risk = at_risk(current, restored, usage);
     let copied = usage
         .copied
@@ -181,8 +182,8 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
 /// The agents that were asked which ACL tokens they use, but have not answered.
 enum Unreported {
     Agents(Vec<UnreportedAgent>),
-    /// The servers run an older version of Tribune, which does not track which agents have
-    /// answered.
+    /// The servers run an older version of Tribune, which does not track which agents have reported
+    /// their ACL tokens.
     Unknown,
 }
 

@@ -231,8 +231,11 @@ fn is_leader_with_schedule(server: &Server) -> bool {
 }
 
 /// Returns true if a backup loop must keep waking up on a timer: while backups are enabled, or
-/// while the loop has work left on the stored schedule. For `make_backups`, that work is to delete
-/// the schedule. For `warn_if_late`, it is to watch whether the schedule becomes overdue.
+/// while `has_work_left` is true.
+///
+/// Work can be left with backups disabled, because the cluster may still store a backup schedule.
+/// `make_backups` must delete that schedule if the operator has set the interval to zero, and
+/// `warn_if_late` must warn if a scheduled backup is overdue.
 fn needs_timer(config: &BackupConfig, has_work_left: bool) -> bool {
     is_on(config) || has_work_left
 }

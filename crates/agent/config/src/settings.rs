@@ -20,8 +20,9 @@ pub struct Settings {
     values: SortedMap<&'static str, Json>,
     /// Where the user set each key, such as `-bind` or `encrypt at a.json:1:3`, for error messages.
     origins: SortedMap<&'static str, String>,
-    /// The entries of map settings, such as `kv_replication`, whose value a different one has
-    /// replaced. Each pair is the setting's key and the name within the map.
+    /// The map entries that the configuration sets more than once, to different values. Only the
+    /// last value counts, so validation reports such entries of `kv_replication`. Each pair is the
+    /// key of the map setting and the name of the entry.
     overridden: SortedSet<(&'static str, String)>,
     /// True with `-dev`, under which some keys have other defaults.
     dev: bool,

@@ -233,8 +233,8 @@ async fn run_blocking(
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
-            // This cluster has no leader, and Consul's servers may have replaced it during a
-            // migration.
+            // This cluster has no leader, and Consul's servers may have taken over from it in a
+            // migration. Instead of returning the error, go on to the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
@@ -243,9 +243,11 @@ async fn run_blocking(
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
-    // The Consul agent should move to another server, which a "no leader" error normally makes it
-    // do. But after a call that has blocked for long, it would pass that error on to its
-    // application. So answer with a stale read. The agent's next call gets the error without a long
+    // This server can no longer serve the Consul agent, so the agent should move to another server.
+    // A "no leader" error normally makes it retry elsewhere. But if the call has already blocked
+    // for a long time, the agent does not retry, and passes the error on to its application.
+    //
+    // So answer this call with a stale read. The agent's next call gets the error without a long
     // wait, and is retried elsewhere.
     context.options.max_query_time = SHORTEST_WAIT;
     context.options.allow_stale = true;

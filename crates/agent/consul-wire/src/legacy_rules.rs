@@ -140,8 +140,9 @@ impl<'a> Verdicts<'a> {
         let mut rules = Vec::with_capacity(prefixes.len());
         for prefix in prefixes {
             // Legacy ACLs have only prefix rules, so a rule for exactly `web` becomes a rule for
-            // the prefix `web`. For longer names, the rules for `weba`, `webb` and so on override
-            // it, because the longest matching prefix wins. Those rules must ignore the exact rule.
+            // the prefix `web`. To keep that rule from applying to longer names, the code above has
+            // added the prefixes `weba`, `webb` and so on. Their access must come from the original
+            // prefix rules alone, without the rule for exactly `web`.
             let authorizer = if exact_names.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {

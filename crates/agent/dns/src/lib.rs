@@ -169,7 +169,8 @@ fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> 
         return false;
     }
     let is_up_to_date = source.outdated.is_none();
-    // The cached answers use compression pointers.
+    // Cached answers are encoded with DNS name compression, so the cache cannot be used if the
+    // configuration disables compression.
     limits.compresses && is_up_to_date
 }
 

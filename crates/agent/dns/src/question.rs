@@ -124,7 +124,8 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     let forms = [
         datacenter.to_owned(),
         format!("{datacenter}.dc"),
-        // A name such as `_web._tcp` needs the label `service` before it can take `.dc`.
+        // `.dc` is valid only after a keyword such as `service`, which a name like `_web._tcp`
+        // lacks. So this form adds the keyword.
         format!("service.{datacenter}.dc"),
     ];
     let mut names = forms

@@ -365,9 +365,9 @@ impl Responder {
 /// Converts a server's reply to a prepared query into its result, or `None` for a failure.
 fn execution_of(outcome: Result<CallOutcome, ClusterError>) -> Option<Execution> {
     match outcome {
-        // `ExecuteForDns` reuses this reply, because it lists the datacenters to which the query
-        // has failed over. One that did not respond has no Raft index there. It may have instances,
-        // so an empty result then counts as a failure.
+        // This reply also lists the datacenters that the prepared query has asked. `index` is
+        // `None` for one that did not respond. That datacenter may have instances, so an empty
+        // result then counts as a failure.
         Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
             let has_unanswered_target = dependencies
                 .targets

@@ -35,16 +35,18 @@ pub struct Block {
     updater: Updater,
     /// The earliest time for the next update. `None` until the first update has run.
     next_update_at: Option<Instant>,
-    /// The error whose text is in the updater's status. It keeps the cause apart from a command's
-    /// output, so that the log can leave that output out.
+    /// The error of the last update of the files. The sync status has it as a single text, whereas
+    /// this value keeps the output of a failed command or template separate. That output may reveal
+    /// KV values, so the log must be able to leave it out.
     last_error: UpdateError,
 }
 
 /// The files that should exist according to the newest data.
 struct DesiredFiles {
     version: KeysVersion,
-    /// The names of the KV keys, and the cluster that they were read from. Both are saved in the
-    /// ledger.
+    /// The names of the KV keys, and the cluster that they were read from. Both are saved in a
+    /// hidden file, so that a later update knows which files it may delete, and notices if the
+    /// cluster has lost keys.
     held_keys: HeldKeys,
     files: Files,
 }
@@ -285,8 +287,10 @@ impl Block {
         }
     }
 
-    /// Records the result of `step`, and returns the next step. A success says whether the staged
-    /// files differ from those on disk, which the updater considers only after `Step::Stage`.
+    /// Records the result of one step in updating the synced files, and returns the next step.
+    ///
+    /// After `Step::Stage`, which prepares the new files, `Ok(true)` means that they differ from
+    /// the files on disk. For the other steps, the `bool` is ignored.
     fn finish_step(&mut self, step: Step, result: Result<bool, UpdateError>) -> Option<Step> {
         let outcome = result.as_ref().copied().map_err(ToString::to_string);
         let next_step = self.updater.next(step, outcome);
@@ -349,7 +353,8 @@ impl Staged {
         };
         let mut changes = folder.compare(&desired.files, synced_before)?;
         let changes_synced_files = !changes.is_empty();
-        // If the ledger is out of date, this adds its file to `changes`.
+        // The ledger is a hidden file that records which KV keys have been synced. If it needs
+        // rewriting, this adds it to `changes`.
         ledger.update(folder, keys_to_record, &mut changes);
         if changes.is_empty() {
             return Ok(());

@@ -35,9 +35,9 @@ pub struct CertificateWork {
     /// The task that warns in `tribune status` about certificate files that expire soon or cannot
     /// be read.
     file_reporter: Option<FileReporter>,
-    /// The task that reports broken routes to the cluster. It is kept here to be stopped together
-    /// with the other reporter. `FrontDoor` sets it after `start`, which has no view of the load
-    /// balancer's health.
+    /// The task that reports broken routes to the cluster. It is kept here so that it stops
+    /// together with `file_reporter`. `FrontDoor` sets this field, because `CertificateWork::start`
+    /// has no access to the load balancer's health.
     pub(crate) routing_reporter: Option<Reporter>,
     tasks: JoinSet<()>,
 }

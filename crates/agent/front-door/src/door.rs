@@ -223,8 +223,9 @@ impl FrontDoor {
             && old.listeners == new.listeners
             // The files that the `acme` settings name may have changed since they were read.
             && self.acme.is_current(has_acme_block);
-        // The task that reports broken routes needs no restart either, because it inspects the
-        // running load balancer afresh at each check.
+        // `start_certificate_work` also restarts the task that reports broken routes. Skipping the
+        // call is safe even if the routes have changed, because that task inspects the running load
+        // balancer afresh at each check.
         let restart_result = if is_tls_unchanged {
             Ok(())
         } else {

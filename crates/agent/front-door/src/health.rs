@@ -73,10 +73,10 @@ impl HealthInspector {
             }
         }
 
-        // The mesh identity has a `problem` if its certificates could not be fetched, and also a
-        // `refusal` if it has none yet. Without them, the load balancer refuses requests, which is
-        // a failure. If only their renewal has failed, it keeps working with the old ones, which is
-        // a delay.
+        // `problem` returns a message if the load balancer's mesh certificates could not be
+        // fetched. If it has no certificates at all, it refuses requests to the mesh, so the
+        // message goes into `failures`. If only a renewal has failed, it keeps working with the old
+        // certificates, so the message goes into `delays`.
         let identity = self.identity.borrow().clone();
         let lacks_identity = identity
             .as_ref()

@@ -68,7 +68,8 @@ impl InstanceSink for Instances {
     }
 
     fn hide(&self) -> bool {
-        // `None` in place of a pause means that the service no longer needs to be watched.
+        // `Instances::hide` returns how long to pause before the next catalog query, or `None` if
+        // the service need not be watched anymore. Only that distinction matters here.
         let pause = Instances::hide(self);
         pause.is_some()
     }

@@ -121,8 +121,9 @@ impl InstanceSink for EndpointSink<'_> {
 }
 
 impl InstanceSink for ServiceSink<'_> {
-    /// Names no nodes to look up. The load balancer holds only sidecars, so it is `EndpointSink`
-    /// that finds out which of their nodes have left the cluster.
+    /// Returns an empty set, so that the caller does not check whether any node has left the
+    /// cluster. The load balancer needs to know that only for the sidecars that it connects to, and
+    /// `EndpointSink` takes care of those.
     fn missing_nodes(&self, _: &[CheckServiceNode]) -> BTreeSet<String> {
         BTreeSet::new()
     }

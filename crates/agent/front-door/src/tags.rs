@@ -189,8 +189,9 @@ impl Follower {
             self.edge.set_complete();
             self.progress.is_complete.send_replace(true);
         }
-        // Hide the services last, because the refusal came after all updates of this batch. They
-        // stay hidden until a later batch brings a full snapshot of the catalog.
+        // If the batch ends with the agent denying access to the catalog, hide the services. Do
+        // this last, because the denial is newer than the batch's updates. The services stay hidden
+        // until a later batch brings a full snapshot of the catalog.
         if is_refused && !self.is_hidden {
             self.edge.hide_services();
             self.is_hidden = true;

@@ -241,8 +241,9 @@ pub async fn with_txn_reason(
     outcome: &TxnOutcome,
     reply: Reply,
 ) -> Reply {
-    // As in `run`, only a request that has brought its own ACL token is told the reason. By now, a
-    // request without one carries the agent's default token, so that token does not count.
+    // As with other denials, the header that names the missing permission goes only to a client
+    // that has sent an ACL token. `run` gives a request without a token the agent's default token,
+    // so a caller with that token is treated as having sent none.
     let has_own_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
     if !has_own_token || !outcome.is_denied() {
         return reply;
@@ -368,7 +369,8 @@ fn note_anonymous(api: &Api, demand: Permission, call: &Call) {
             resource.need(access, &call.rest)
         }
     };
-    // A request that names nothing is recorded as needing the permission for every name.
+    // If the URL names no particular key, service or other resource, assume that the request needs
+    // the permission for all resources of that kind.
     let need: Need<'_> = if need.name.is_empty() {
         need.and_below()
     } else {

@@ -208,9 +208,10 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // `stale-if-error` extends `max-age` while the servers are failing. This agent's cache gets old
-    // only then, so the larger of the two applies. `max-age=0` demands fresh data, and is not
-    // extended.
+    // `stale-if-error` allows older data than `max-age` while the servers are failing. This agent
+    // keeps its cache up to date as long as the servers work, so an age limit matters only while
+    // they fail. The larger of the two limits therefore applies, except that `max-age=0` demands
+    // fresh data.
     Ok(match max_age {
         None => None,
         Some(0) => Some(Duration::ZERO),

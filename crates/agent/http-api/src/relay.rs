@@ -40,8 +40,8 @@ pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How often the leader is polled for the answer to a relayed request.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the gossip event that announces an unanswered request is repeated, because gossip
-/// events can get lost.
+/// When an agent leaves a request for another node with the leader, it tells that node by a gossip
+/// event. Events can get lost, so it repeats the event at this interval until the answer arrives.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The TTL of the check that drains a service instance. The check is in the warning state, which
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
@@ -78,8 +78,9 @@ pub async fn ask(
     let polling = async {
         let mut next_event_at = Instant::now();
         loop {
-            // The first `Relay::Ask` leaves the request with the leader. The leader cannot connect
-            // to this agent, so the same message is repeated until the reply has the answer.
+            // The first `Relay::Ask` leaves the request with the leader, where the target node
+            // later leaves its answer. The leader cannot connect to this agent to deliver that
+            // answer, so poll for it by repeating the same message.
             let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
             if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);
@@ -195,7 +196,8 @@ pub fn own_route(request: &RelayedRequest) -> String {
         // `/v1/agent/why/service/` is the route that shows the recent runs of health checks.
         (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
         (NodeWork::LoadBalancers, WHOLE_NODE) => "/v1/agent/load-balancers".to_owned(),
-        // With an instance, this work asks for the status of that mesh proxy's xDS streams.
+        // If a `LoadBalancers` request names a service instance, that instance is a mesh proxy, and
+        // the request asks for the status of its xDS streams.
         (NodeWork::LoadBalancers, _) => "/v1/agent/xds".to_owned(),
     }
 }

@@ -36,8 +36,8 @@ const LISTED_PROXIES_MAX: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
-    /// Only these proxies are silent. Each is a 16-bit digest of its id, so that the set fits into
-    /// a gossip tag.
+    /// The proxies in this set send no traffic statistics, and the agent's other proxies do. Each
+    /// proxy is given as a 16-bit digest of its id, so that the set fits into a gossip tag.
     Listed(SortedSet<u16>),
 }
 
@@ -91,8 +91,9 @@ impl SilentProxies {
         }
     }
 
-    /// Parses an agent's gossip tag, which is `none` or a list of digests of proxy ids. Any other
-    /// value, such as `all`, means that all of the agent's proxies are silent.
+    /// Parses the gossip tag in which an agent lists its proxies that send no traffic statistics.
+    /// The tag is `none` or a list of digests of proxy ids. Any other value, such as `all`, means
+    /// that no proxy of that agent sends statistics.
     fn of_tag(tag: &str) -> SilentProxies {
         let listed = tag.split(',').filter(|word| *word != "none");
         let digests: Result<_, _> = listed.map(|word| u16::from_str_radix(word, 16)).collect();

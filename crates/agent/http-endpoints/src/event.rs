@@ -127,8 +127,9 @@ fn too_long(bytes: usize) -> String {
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // During a migration, Consul's servers count too: Consul's agents act on a user event without
-    // checking who sent it, so the permission must be checked here.
+    // Check the caller's `event:write` permission if any server has ACLs enabled. During a
+    // migration, that includes Consul's servers, because Consul's agents act on a user event
+    // without checking who sent it.
     let is_tribune_or_consul_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -142,7 +143,8 @@ async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
-        // The server is too old to know this query, so this check lets the event pass.
+        // The server runs an older version of Tribune, which cannot return the caller's ACL rules.
+        // Only this agent's own ACL check, made before the handler ran, then applies to the event.
         Err(ClusterError::UnknownRequest) => None,
         rules => rules?.clone(),
     };
@@ -171,8 +173,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             }
             Err(RecvError::Closed) => return,
         };
-        // The payload of an internal event is empty or a plain name. A user's event of the same
-        // name has a JSON object.
+        // A user may fire an event with the same name as one of Tribune's internal events, so the
+        // payload must tell them apart. Tribune encodes a user event as a JSON object, whereas the
+        // payload of an internal event is empty or a plain name.
         let is_empty = event.payload.is_empty();
         let is_json = event.payload.starts_with(b"{");
         let is_restore = event.name == resync::EVENT && is_empty;

@@ -36,7 +36,8 @@ const SEARCH_BYTES_MAX: usize = 1024;
 /// repeated queries compare equal and can share an answer.
 const TIME_STEP_S: u32 = 60;
 
-/// The slot in which a query result caches its JSON. A list needs only one.
+/// A query result can cache several JSON encodings of itself, each under a number. A list has only
+/// one encoding, and this is its number.
 const ONLY_VIEW: usize = 0;
 
 /// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
@@ -118,7 +119,8 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         },
         ..options
     };
-    // Only `?cached` requests share a slot. Other requests get a new, empty one.
+    // `slot` is the cache entry for this page of the list. Identical `?cached` requests share one
+    // entry. Other requests get an empty entry of their own, and so compute the page afresh.
     let slot = api.caches.summaries.lists.slot(&list_query, &non_blocking);
     let mut cached_page = slot.lock().await;
     // The index of the page that the client of a blocking query already has.

@@ -259,8 +259,9 @@ impl LoadBalancers {
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
-            // A balancer whose change has failed keeps running, and is recorded with the new setup
-            // too. Only a balancer that has failed to start is left out.
+            // A balancer keeps running if a change of its settings fails, and part of the change
+            // may have taken effect. So it is recorded with its new `setup`. Only a balancer that
+            // has failed to start is left out.
             if let Some(balancer) = balancer {
                 self.running.push(Running { setup, balancer });
             }

@@ -88,9 +88,9 @@ fn listeners<'a>(configs: impl Iterator<Item = &'a BalancerConfig>) -> Vec<Liste
 /// with the lowest rank is chosen first. The fields are compared from the first to the last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// True if the new listener has a fixed port and belongs to an optional load balancer, which is
-    /// one that the agent can run without. Such a listener gets the socket only if no other
-    /// balancer wants it.
+    /// True if the new listener has a fixed port and belongs to a load balancer that the agent can
+    /// run without. Only one listener can have a fixed port, so this one is paired last, and leaves
+    /// the open socket to any required balancer that wants it.
     must_give_way: bool,
     has_other_kind: bool,
     has_other_name: bool,

@@ -232,12 +232,13 @@ struct Stream<'a> {
     subject: Subject,
     /// The client's entry in the list at `/v1/agent/xds`.
     list_entry: Presence,
-    /// Completes when the agent's default token is replaced, if the client uses that token for lack
-    /// of its own. The client is then made to reconnect:
-    /// - A client that is not a mesh proxy reconnects at once.
-    /// - A mesh proxy stays until the new token is known to have `service:write`, or it might fail
-    ///   to reconnect and miss changes of intentions. Its `subject` checks the new token, and then
-    ///   ends its updates with an error.
+    /// Completes when the agent's default ACL token is replaced, if the xDS client uses that token
+    /// for lack of its own. The stream must then end, so that the client reconnects with the new
+    /// token.
+    ///
+    /// A mesh proxy's stream stays open until the new token is known to have `service:write`.
+    /// Otherwise the proxy might fail to reconnect, and miss changes of intentions. Any other
+    /// client's stream ends at once.
     token_replacement: Task,
     /// True while a mesh proxy waits for the new default token to be checked. `token_replacement`
     /// has then completed, and must not be polled again.
@@ -283,8 +284,10 @@ impl Stream<'_> {
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
-                    // The check of a new default token ends a mesh proxy's updates with an error.
-                    // Other errors are not told apart from that one: they end the stream too.
+                    // The agent's default ACL token was replaced. Once the agent has confirmed that
+                    // the mesh proxy can reconnect with the new token, it stops the proxy's
+                    // updates, which shows up here as an error. So treat an error at this point as
+                    // the signal to reconnect.
                     Err(_) if self.awaits_token_check => return Err(token_replaced()),
                     changed => changed?,
                 },
@@ -308,8 +311,9 @@ impl Stream<'_> {
                     self.subject.report_listening().await;
                 }
             }
-            // The services to follow depend on the client's requests, but also on its routes, its
-            // permissions and the catalog. So a change of `subject` can alter them too.
+            // Subscribe to the services that the xDS client needs now. This runs after every event,
+            // because those services depend not only on the client's requests, but also on its
+            // routes, its permissions and the catalog.
             self.subject.follow(&self.session)?;
         }
     }

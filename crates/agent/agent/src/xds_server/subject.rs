@@ -83,8 +83,8 @@ impl CombinedSnapshot {
 /// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
-    /// Envoy is allowed more subscriptions than other clients. A client may be neither Envoy nor a
-    /// gRPC program.
+    /// True if the client is Envoy, which is allowed to subscribe to more services than other
+    /// clients.
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.

@@ -42,8 +42,9 @@ const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 /// to the settings. Consul stores this marker although it does not know it, so it survives even if
 /// Consul restores the archive and saves a new one.
 const EXPORTED_ROOT: &str = "ExportedRootID";
-/// The expiry time of earlier leaf certificates, in seconds since 1970, for a CA whose root has
-/// never been replaced. It lies in the past, so that nothing waits for such certificates.
+/// The CA records when the leaf certificates of its replaced roots will all have expired, in
+/// seconds since 1970. If no root has ever been replaced, there are no such certificates, so it
+/// records this time in the past.
 const NO_EARLIER_LEAVES: i64 = 0;
 /// The kinds of configuration entries that Tribune can decode, but does not support. An import
 /// leaves them out.
@@ -122,9 +123,10 @@ impl ConfigRecord {
         // An export from Tribune adds the root's key and certificate to the CA settings, and lists
         // them in `added_by_tribune`. Remove them, because the operator did not set them.
         settings.retain(|name, _| !self.added_by_tribune.contains(name));
-        // If Consul has restored the exported archive and saved a new one, `added_by_tribune` is
-        // lost. The setting `EXPORTED_ROOT` survives, and names the root whose key and certificate
-        // the export added.
+        // The list `added_by_tribune` is lost if Consul has restored the exported archive and saved
+        // a new one. For that case, the export also stores the root's id in the setting
+        // `EXPORTED_ROOT`, which Consul keeps. If that id is the active root's, remove the key and
+        // certificate here.
         let exported_root = settings.shift_remove(EXPORTED_ROOT);
         if exported_root.is_some_and(|id| id == active_root.id) {
             settings.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
@@ -410,11 +412,12 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
 
 /// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
-    // The export writes the settings `PrivateKey` and `RootCert`. List those that did not come from
-    // the operator, so that an import can remove them again.
+    // This function writes the root's key and certificate to the settings `PrivateKey` and
+    // `RootCert`. `added_by_tribune` names those of the two that did not come from the operator, so
+    // that an import can remove them again.
     //
-    // An operator's `PrivateKey` without a `RootCert` is listed too. The export overwrites it with
-    // the root's key below, and marks both settings with `EXPORTED_ROOT`.
+    // If the operator has set `PrivateKey` but no `RootCert`, both count as added, because the
+    // root's key overwrites the operator's below.
     let has_root_cert = is_set(&configured, "RootCert");
     let is_from_operator = |name: &str| is_set(&configured, name) && has_root_cert;
     let added_by_tribune = ROOT_SETTINGS

@@ -109,8 +109,9 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// A selector that refers to an unknown claim, which the user may or may not have, does not
-    /// match. An absent claim reads as empty, or it would wrongly satisfy `value.team != ""`.
+    /// If the selector uses a claim that the user may have, but that the identity provider has not
+    /// sent, the result is false. A claim that the user is known to lack reads as empty. Otherwise
+    /// it would wrongly satisfy `value.team != ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {

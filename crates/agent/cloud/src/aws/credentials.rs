@@ -56,8 +56,9 @@ pub(super) async fn find(
     match sources.of_web_identity().await {
         Ok(Some(keys)) => return Ok(keys),
         Ok(None) => {}
-        // Skip the web identity only if it is not fully configured. An unreadable token file is an
-        // error, because the file may appear before the next attempt to join.
+        // Skip the web identity only if it is not fully configured. Other errors, such as a token
+        // file that does not exist yet, may be gone by the next attempt to join. They fail this
+        // attempt, because other credentials could belong to another AWS account.
         Err(CloudError::Settings(cause @ SettingsError::Incomplete(_))) => {
             log.ignore("the web identity", cause)
         }
@@ -234,7 +235,8 @@ impl Sources<'_> {
     ) -> Result<BaseKeys, CloudError> {
         match profile.value("credential_source") {
             Some("Ec2InstanceMetadata") => {
-                // Unlike `metadata::keys`, this ignores the role of a container.
+                // The profile asks for the EC2 instance's IAM role. So do not call
+                // `metadata::keys`, which prefers the container's IAM role if there is one.
                 return metadata::instance_keys(self.settings)
                     .await
                     .map(BaseKeys::Found);

@@ -92,9 +92,10 @@ pub(crate) async fn discover(
 fn is_conclusive(result: &Result<Addresses, CloudError>, environment: &Environment) -> bool {
     match result {
         Ok(found) => !found.is_empty(),
-        // A failure can mean that the region is wrong, because an IAM policy often denies access to
-        // regions that are not in use. An outage is no such sign, and `AWS_REGION` is usually set
-        // for the agent on purpose.
+        // After an error, another region is normally worth searching, because an IAM policy often
+        // denies access to regions that are not in use. The exception is an outage while
+        // `AWS_REGION` is set. The operator has then probably chosen the region on purpose, and an
+        // outage does not suggest that the choice was wrong.
         Err(error) => error.is_outage() && has_region_variable(environment),
     }
 }

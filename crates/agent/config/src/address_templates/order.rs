@@ -96,8 +96,8 @@ fn comparator(key: &str) -> Result<Comparator, AddressError> {
                 .has_default_route
                 .cmp(&a.interface.has_default_route)
         },
-        // Private addresses come first. If `a` and `b` are of different IP families, only `a` is
-        // tested for being private, and `b` is treated as not private.
+        // Within one IP family, private addresses come first. For addresses of different families,
+        // `a` comes first if it is private, and otherwise the two count as equal.
         "private" => |a, b| {
             let is_b_private = is_private(b) && is_same_family(a, b);
             is_b_private.cmp(&is_private(a))

@@ -47,9 +47,10 @@ pub fn select(
         "rfc" => values.split('|').map(rfc_test).collect::<Result<_, _>>()?,
         _ => return Err(AddressError::UnknownSelector(property.to_owned())),
     };
-    // Only `network` and `rfc` have one test per value. Each test filters all addresses, so for
-    // `a|b`, `include` returns the matches of `a` before those of `b`, and `exclude` drops an
-    // address only if it matches both.
+    // For the properties `network` and `rfc`, an argument such as `a|b` yields two entries in
+    // `tests`, while other properties yield a single one. Each test filters the whole list of
+    // addresses, and the results are concatenated. So `include` returns the matches of `a` before
+    // those of `b`, and `exclude` drops an address only if it matches both.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

@@ -132,7 +132,8 @@ impl Row {
             self.key.starts_with("ports.") && number.is_some_and(|port| port < 0.0);
         let is_empty = match value {
             Json::Null => true,
-            // If the key has a default, `false` is either that default or a real change.
+            // `false` counts as an empty value only if the key has no default. If the default is
+            // `true`, then `false` asks for a change, and deserves a warning.
             Json::Bool(is_on) => !is_on && self.default.is_empty(),
             Json::String(text) => text.is_empty(),
             Json::Array(items) => items.is_empty(),

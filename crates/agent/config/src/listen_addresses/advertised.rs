@@ -30,8 +30,9 @@ pub(super) fn by_family(
         let main_lan = in_family(lan, is_ipv6);
         let main_wan = in_family(wan, is_ipv6);
         let lan_address = lan_setting.or(main_lan);
-        // A main WAN address that equals the main LAN address is no choice of its own, so the
-        // family's LAN setting takes precedence over it.
+        // Choose the WAN address for this IP family. If the general WAN address (`wan`) merely
+        // equals the general LAN address (`lan`), a more specific setting such as
+        // `advertise_addr_ipv4` takes precedence over it.
         let separate_wan = main_wan.filter(|wan| *wan != lan);
         let wan_address = wan_setting.or(separate_wan).or(lan_setting).or(main_wan);
 

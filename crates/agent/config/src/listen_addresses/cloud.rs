@@ -203,8 +203,9 @@ impl CloudJoin {
         warnings
     }
 
-    /// Returns the group of keys that has no effect in this entry, because its two required keys
-    /// are not both set.
+    /// Some keys of a `retry_join` entry form a group that works only if two of them are both set,
+    /// such as AWS's `access_key_id` and `secret_access_key`. Returns the group that this entry
+    /// does not complete, so that the caller can warn that its keys are ignored.
     fn ignored_key_group(&self) -> Option<KeyGroup> {
         match self.provider {
             Provider::Aws if !self.has_all(&AWS_CREDENTIALS.required) => Some(AWS_CREDENTIALS),

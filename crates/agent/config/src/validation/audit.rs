@@ -109,8 +109,8 @@ fn read_sink(block: &Json, default_path: Option<PathBuf>) -> Result<AuditSink, S
     // In JSON, a block may be a list of one object.
     let keys = block.get(0).unwrap_or(block).as_object();
     for (key, value) in keys.ok_or(SinkError::NotABlock)? {
-        // Values are compared and parsed as text, so that a number may be written with or without
-        // quotes. `path` and `mode` must be real strings, and also check `value`.
+        // Convert the value to text, so that a number may be written with or without quotes. For
+        // `path` and `mode`, the arms below also check that the original value was a string.
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);

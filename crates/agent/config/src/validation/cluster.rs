@@ -216,9 +216,10 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
 
     let bootstraps_alone = config.dev || config.role.bootstrap || expect == 1;
     let joins_other_server = other_server.is_some_and(|other| other.is_known);
-    // A server that cannot bootstrap alone must connect to other servers. `tribune validate` does
-    // not conclude that, because it may not have been given the flag or file that sets
-    // `bootstrap_expect`, and could reject a correct configuration.
+    // A server that cannot bootstrap alone must connect to other servers. Assume this only if the
+    // agent itself loads the configuration (`host.is_local`). `tribune validate` may not have been
+    // given the flag or file that sets `bootstrap_expect`, and could then reject a correct
+    // configuration.
     let waits_for_others = host.is_local && !bootstraps_alone;
     // A missing TLS file is an error if this server has to connect to other servers, and is
     // otherwise only a warning.

@@ -122,8 +122,9 @@ fn parse_basic_settings(
 pub(crate) fn to_json(block: &Value) -> Json {
     let plain = block.to_json();
     let with_blocks = block.to_json_with_blocks();
-    // The two conversions differ for a repeated key, so a front-door setting may be recognisable in
-    // only one of them.
+    // The block describes a front door (a balancer with routes) if it has a setting that only front
+    // doors support. Look in both `plain` and `with_blocks`, because a repeated key has only its
+    // last value in the first, and a list of all its values in the second.
     let is_front_door =
         front_door::Settings::is_used_by(&plain) || front_door::Settings::is_used_by(&with_blocks);
     if is_front_door { with_blocks } else { plain }

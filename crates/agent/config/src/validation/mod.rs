@@ -297,8 +297,10 @@ fn check_https(config: &RuntimeConfig, findings: &mut Findings) {
     }
 }
 
-/// Reports the configured services and checks that the agent would refuse to register. `config` is
-/// mutable only so that `validate` can try them again with script checks enabled.
+/// Reports the configured services and checks that the agent would refuse to register.
+///
+/// `config` is mutable for the `validate` command, which cannot see whether the agent's flags
+/// enable script checks. It therefore enables them in `config` for a second try.
 fn check_services_and_checks(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
     // The agent loads its own configuration, whereas the `validate` command may check one that is
     // meant for another machine.

@@ -329,11 +329,12 @@ async fn write_with_credit(
     while !bytes.is_empty() {
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut permits_for_first_poll = Some(credit.acquire_many(count).await.map_err(invalid)?);
-        // Each attempt writes only in its first poll. If the stream has no room then, the attempt
-        // releases its permits and waits until the stream wakes it.
+        // Try to write while holding the permits from `credit`, one for each byte. If the stream
+        // has no room, give the permits back before waiting, so that other streams can use them.
         let attempt = poll_fn(|context| {
-            // An earlier poll found the stream's flow-control window full, and released the
-            // permits. Report 0 bytes written, so that the loop acquires new permits.
+            // An earlier poll found the stream's flow-control window full, and gave the permits
+            // back to `credit`. Writing needs permits, so report 0 bytes written. The enclosing
+            // `while` loop then acquires new ones and tries again.
             let Some(mut permits) = permits_for_first_poll.take() else {
                 return Poll::Ready(Ok(0));
             };

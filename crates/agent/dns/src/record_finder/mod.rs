@@ -142,9 +142,10 @@ impl Finder<'_> {
     /// True if `reply` contains all instances of a service and nothing else. The cache of replies
     /// requires that, because it watches a single service for changes.
     fn is_cacheable(&self, reply: &Reply) -> bool {
-        // The instances' records are numbered from 0 without gaps, so the highest position gives
-        // their count. If the reply has more answers, some are not instances. If it has fewer,
-        // instances were cut off.
+        // Check that the answers are exactly the records of the service's instances. More answers
+        // would mean that other records were added, and fewer that instances were cut off. The
+        // instances' records are numbered from 0 without gaps, so the highest position gives their
+        // count.
         let last_position = self.record_positions.iter().max();
         let instance_records = last_position.map(|last| last + 1);
         let has_followed_alias = self.aliases_left != ALIASES_MAX;
@@ -454,8 +455,9 @@ impl Finder<'_> {
             |instance: &InstanceStatus| panic_threshold(&instance.service).is_some();
         let may_reach_threshold =
             instances.iter().any(is_failing) && instances.iter().any(has_threshold);
-        // If the panic threshold may apply, fetch the instances with their checks, which show
-        // whether an instance is in maintenance.
+        // If the share of healthy instances falls below the service's panic threshold, DNS returns
+        // failing instances too, except those in maintenance. Only an instance's checks show
+        // whether it is in maintenance, so fetch them if the threshold may have been reached.
         let full_instances = if may_reach_threshold {
             self.ask(query::instances(read))
         } else {

@@ -69,7 +69,8 @@ impl Ledger {
             if quoted_prefix != format!("{prefix:?}") {
                 return Err(other_prefix_error(folder, &name, quoted_prefix));
             }
-            // The line of JSON starts with `/`, so it is not a valid name and is filtered out.
+            // The last line of the file is not a key name, but `/` followed by JSON. Because of the
+            // slash it is no valid file name, so this filter drops it.
             let valid_names = names.lines().filter(|name| is_valid_file_name(name));
             ledger.keys.names = valid_names.map(str::to_owned).collect();
         }
@@ -91,10 +92,10 @@ impl Ledger {
     }
 
     /// Records the mode and owner of files that are not readable by everyone, so that a file gets
-    /// them back if it is deleted and created again. The copy in `folder` is not updated until the
-    /// next `read`.
+    /// them back if it is deleted and created again.
     ///
-    /// Of more than `PRIVATE_MAX` entries, those just read from disk win over older ones.
+    /// At most `PRIVATE_MAX` files are recorded. If there are more, the files just found on disk
+    /// are kept in preference to those recorded earlier.
     fn remember_private_files(&mut self, folder: &Folder, keys: &HeldKeys, changes: &Changes) {
         let on_disk = files_to_remember(folder, keys, changes)
             .into_iter()
@@ -134,9 +135,9 @@ impl Ledger {
         if keys.names != self.keys.names {
             return false;
         }
-        // `origin` identifies the cluster that the keys came from, and serves to notice when a
-        // rebuilt cluster has lost one. Without keys, none can be lost, so the ledger need not be
-        // rewritten for a new `origin` or for changed files.
+        // The ledger file records which cluster the keys came from (`origin`), in order to notice
+        // when a rebuilt cluster has lost keys. If there are no keys, none can be lost, so the
+        // ledger file need not be rewritten.
         if keys.names.is_empty() {
             return true;
         }
@@ -158,16 +159,17 @@ fn other_prefix_error(folder: &Folder, name: &str, quoted_prefix: &str) -> Folde
     ))
 }
 
-/// Returns the names of the files that may be gone by a later update, and whose mode and owner are
-/// therefore worth recording.
+/// Returns the names of the files whose mode and owner should be recorded. These are the files that
+/// `changes` deletes, or that another program might delete. If a later update creates such a file
+/// again, the record lets it restore the file's permissions.
 fn files_to_remember<'a>(
     folder: &Folder,
     keys: &'a HeldKeys,
     changes: &'a Changes,
 ) -> Vec<&'a String> {
     let mut names: Vec<&String> = changes.deleted.iter().collect();
-    // Other programs can delete synced files too. Without a configured file mode, a private file
-    // could then be recreated readable by everyone, so include all synced files.
+    // Another program may delete any synced file. Without a configured file mode, a private file
+    // could then be recreated readable by everyone. So record the permissions of all synced files.
     if folder.permissions.mode.is_none() {
         names.extend(changes.written.keys());
         // The keys that a template reads have no files of their own.

@@ -226,8 +226,9 @@ impl Folder {
             .filter(|name| !files.contains_key(*name))
             .cloned()
             .collect();
-        // If the deletions cannot be decided without the lock, return only the request to lock the
-        // directory and compare again.
+        // If a name exists on disk in another case or Unicode form, `removals` must create test
+        // files to decide what to delete, and that needs the directory's lock. Without the lock it
+        // returns `None`. Then tell the caller to take the lock and call `compare` again.
         let Some(Removals { deleted, respelled }) = self.removals(files, gone)? else {
             return Ok(Changes {
                 needs_lock: true,

@@ -26,7 +26,9 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 const SINGLE_SYNCS_MAX: usize = 64;
 /// The path of the synced directory itself. All other paths are relative to it.
 const ROOT: &str = "";
-/// The file name of the list of moves, while the synced files are all old or all new.
+/// The name of the file that lists the renames of an update. It has this name before the first
+/// rename and after the last. In between it is named `INTENT`, so that a process that starts after
+/// a crash knows that it must roll back.
 const PLAN: &str = "plan";
 /// The file name of the list of moves, while old and new files may be mixed.
 const INTENT: &str = "intent";
@@ -34,8 +36,7 @@ const INTENT: &str = "intent";
 /// What an update does to one path in the synced directory. Each action is carried out by renaming,
 /// so that it can be rolled back. For example, `Delete` moves the file into a hidden directory.
 ///
-/// Moves are sorted by path, and then in the order of these variants. `Moves::plan` makes one
-/// exception, for paths whose spelling changes.
+/// The order of the variants matters: `Moves::plan` sorts the actions on one path by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Action {
     Delete,
@@ -60,7 +61,9 @@ impl<'a> Moves<'a> {
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
         for path in &changes.deleted {
-            // A deleted file needs no move of its own in these two cases.
+            // A file is deleted by moving it into a hidden directory. Skip that if another move
+            // already takes the file away. This happens if the file or a directory above it is in
+            // `old_spellings`, or if a new file replaces a directory above it.
             let goes_with_old_spelling = paths(path).any(|path| old_spellings.contains(path));
             if goes_with_old_spelling {
                 continue;
@@ -98,7 +101,8 @@ impl<'a> Moves<'a> {
     }
 
     fn prepare_and_move(&self, changes: &Changes) -> Result<(), FolderError> {
-        // This ends by renaming the list from `PLAN` to `INTENT`.
+        // `prepare` writes the list of renames to a file, and finally names that file `INTENT`. If
+        // the process crashes from then on, that name tells the next process to roll back.
         self.prepare(changes)?;
         let is_back = false;
         for number in 0..self.all.len() {
@@ -237,8 +241,10 @@ impl<'a> Moves<'a> {
         }
         let sync = if syncs_each { sync_all } else { write_out };
         sync(&written)?;
-        // If a whole new directory is added, also sync the directories from `new` down to
-        // the file. Every `parent` is a prefix of `staged`, so its length is enough to select them.
+        // The file may be part of a new directory that will be renamed into place as a whole. Then
+        // also sync that directory (`new`) and those between it and the file (`staged`), so that
+        // their entries survive a crash. Every `parent` is a prefix of `staged`, so its length is
+        // enough to select them.
         for parent in parents(staged).filter(|parent| parent.len() >= new.len()) {
             sync(&self.folder.tree.directory(parent)?)?;
         }
@@ -312,8 +318,9 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Renames the list of moves between `PLAN` and `INTENT`, to mark on disk that an update starts
-    /// or stops replacing files. The directories are synced first, and the new name afterwards.
+    /// Renames the file that lists an update's renames. Naming it `INTENT` records on disk that old
+    /// and new files may be mixed from now on. Naming it `PLAN` records that they are all old or
+    /// all new again. The directories are synced first, and the new name afterwards.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
         self.sync_directories()?;
         let tree = &self.folder.tree;

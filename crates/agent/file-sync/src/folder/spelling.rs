@@ -132,9 +132,11 @@ impl<'a, N: Names> Spellings<'a, N> {
         paths(name).any(|path| self.is_alias(path))
     }
 
-    /// Decides which files and directories an update must remove: the files in `gone`, whose KV
-    /// keys were deleted, and other spellings that block a name in `wanted`. `wanted` names the
-    /// files that should exist afterwards.
+    /// Decides which files and directories an update must remove. `gone` names the files whose KV
+    /// keys were deleted, and `wanted` those that should exist afterwards.
+    ///
+    /// The result also lists existing paths that must make way for a wanted one. For example, a
+    /// file system that ignores case cannot create `db` while `DB` exists.
     pub fn resolve(
         &mut self,
         wanted: &[&str],
@@ -164,8 +166,9 @@ impl<'a, N: Names> Spellings<'a, N> {
 
         let mut respelled = BTreeMap::<String, String>::new();
         for (key, path, other) in occupied {
-            // A taken name is an error, unless this update deletes `other` completely. Several keys
-            // may lie in the same directory `path`, so test only the first of them.
+            // The file system treats the wanted `path` and the existing path `other` as the same
+            // name. That is an error, unless this update deletes `other` with all its contents. If
+            // `path` is a directory, all keys in it give the same answer, so test only the first.
             let is_first_key = !respelled.contains_key(path);
             if is_first_key && !self.is_fully_deleted(&other, &deleted) {
                 return Err(clash(key, path, Occupant::File(other)));
@@ -274,8 +277,12 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(found.unwrap_or_else(|| Found::OwnOrAbsent(path.to_owned())))
     }
 
-    /// Finds the directory entry that the alias `path` opens. That entry is the key's own file if
-    /// the file system itself changes the spelling of `path` when it creates the file.
+    /// Finds the directory entry that `path` opens, given that no entry is spelled exactly like
+    /// `path`.
+    ///
+    /// The result is `OwnOrAbsent` if the entry is simply how the file system stores `path`, for
+    /// example after Unicode normalisation. It is `OtherSpelling` if the entry was created under
+    /// another name, such as `DB` for `db`.
     ///
     /// Returns `None` if the directory cannot be listed, or no listed entry matches. The file may
     /// have been created after the directory was listed.
@@ -293,7 +300,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == segment.starts_with(COMPANION_PREFIX)
         };
-        // An existing entry that is spelled exactly like the test file is this key's own file.
+        // `test_entries` shows how the file system stores the name `segment`. If the real directory
+        // has an entry with exactly that spelling, it is the file for `path`, and does not clash
+        // with it.
         if let Some(entry) = test_entries.intersection(real_entries).find(is_candidate) {
             return Ok(Some(Found::OwnOrAbsent(join(directory, entry))));
         }
@@ -347,8 +356,9 @@ impl<'a, N: Names> Spellings<'a, N> {
             .as_ref()
     }
 
-    /// Creates a test directory that contains only a file named `segment`, and returns its path.
-    /// Another name that can be found there is a spelling of `segment`.
+    /// Creates a test directory that contains only a file named `segment`, and returns its path. If
+    /// looking up another name in that directory succeeds, the file system treats that name and
+    /// `segment` as equal, as it may with `DB` and `db`.
     fn create_alone(&mut self, segment: &str) -> io::Result<String> {
         let directory = self.new_experiment();
         self.disk.touch(&join(&directory, segment))?;

@@ -36,9 +36,11 @@ const LAST_CONTACT_MS_MAX: u64 = 15_000;
 /// it. Even a new cluster registers its own servers in less time.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The state that is carried from one stream to the next. After a failed request, the position and
-/// the pending update are kept. After a denial or another error, the feed starts over with a
-/// snapshot.
+/// The state that is carried from one request for `/v1/feed` to the next.
+///
+/// If the connection breaks or the agent returns an error, the next request resumes after the last
+/// event received. The feed starts over with a full copy of the catalog after an ACL denial, or
+/// after a problem with the events themselves, such as invalid JSON.
 #[derive(Default)]
 pub(super) struct CatalogFeed {
     events: EventReader<Response>,
@@ -82,10 +84,12 @@ impl CatalogFeed {
         error
     }
 
-    /// Decides whether the stream that follows `error` allows a stale read.
+    /// Decides whether the next request for `/v1/feed` allows a stale read, after the previous one
+    /// has failed with `error`.
     ///
-    /// Without a leader and without a snapshot, stale and normal reads alternate: an outdated
-    /// catalog is better than none, but a leader may have been elected in the meantime.
+    /// If the cluster seems to lack a leader and no full copy of the catalog has arrived yet, stale
+    /// and normal reads alternate. An outdated catalog is better than none, but a leader may have
+    /// been elected in the meantime.
     fn should_try_stale(&self, error: &CatalogError) -> bool {
         let may_lack_leader = error.status() == Some(500);
         if self.has_snapshot || !may_lack_leader {

@@ -141,8 +141,9 @@ impl Reports {
         }
         let is_first_listener = state.listeners_bytes == 0;
         state.listeners_bytes = total_bytes;
-        // The task that sends the report sleeps while there is nothing to report, so wake it. From
-        // then on it checks the report periodically, and finds later listeners by itself.
+        // A background task tells the leader which clients watch keys through this agent. It sleeps
+        // while it has nothing to tell, so wake it for the first client. It then checks for changes
+        // periodically, and need not be woken for further clients.
         if is_first_listener {
             self.changed.notify_one();
         }

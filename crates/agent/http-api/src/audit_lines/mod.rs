@@ -266,7 +266,8 @@ fn verdict_of(method: &Method, status: StatusCode, body: &[u8]) -> &'static str 
 /// `Err` if the stream could not be started.
 ///
 /// # Errors
-/// If the stream needs an audit line, and the log is enforced but cannot be written.
+/// If the stream needs an audit line, and an audit file with `delivery_guarantee = "enforced"`
+/// cannot be written.
 pub async fn audit_xds(
     api: &Arc<Api>,
     (caller, from): (Caller, SocketAddr),

@@ -226,8 +226,11 @@ async fn apply_change(
 }
 
 /// Chooses the ACL token with which the agent writes a registered service or check to the catalog:
-/// normally the caller's. The agent's default token may change later and must not be stored, so it
-/// is replaced by `in_body`, the registration's own `Token` field, which may be empty.
+/// normally the caller's.
+///
+/// If the request had no token, `caller` is the agent's default token, which may change later and
+/// must not be stored. The result is then `in_body`, the registration's own `Token` field, which
+/// may be empty.
 fn catalog_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
     if *caller == api.security.access.default_token() {
         in_body.into()

@@ -46,8 +46,8 @@ const CATALOG_SLOT: usize = 0;
 /// The cache slot for the JSON of the health endpoints, which encode the same query result
 /// differently from the catalog endpoints.
 pub const HEALTH_VIEW: usize = 1;
-/// The cache slot for a node's services as a JSON list instead of a map. It can equal
-/// `HEALTH_VIEW`, because the health endpoints never run the query for a node's services.
+/// The slot in which a query result caches a node's services as a JSON list instead of a map. The
+/// health endpoints use the same slot number, but never run this query, so the two do not collide.
 const LIST_SLOT: usize = 1;
 /// A number past the last of a query result's cache slots, which turns the caching of its JSON off.
 const NO_SLOT: usize = FORMS;

@@ -90,8 +90,9 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
             if !has_critical_check && !may_rename_node {
                 return None;
             }
-            // The new name is enough for a rename: it selects the sessions that were ended by a
-            // write to that node, wherever those sessions were.
+            // Renaming a node ends the sessions under its old name. Returning the new name still
+            // finds them, because `EndCause::Nodes` matches the node name in the write that ended a
+            // session, and not the session's own node.
             &register.node.node
         }
         CatalogCommand::Deregister(deregister) => &deregister.node,

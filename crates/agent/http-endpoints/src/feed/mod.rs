@@ -71,7 +71,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query = FeedQuery {
         topics,
         after,
-        // This is true only for a client agent's cache, which needs another form of batch.
+        // This is true only when a client agent follows the feed to fill its cache. Its batches
+        // then also carry the index to report to blocking queries.
         is_for_view: false,
     };
     let first_batch = feed_streams::read(&*api.cluster, query.clone(), read).await?;
@@ -116,9 +117,11 @@ struct Feed {
     _listening: Vec<Listening>,
 }
 
-/// A stream's subscription to the feed. It is joined only when the connection first asks for data:
-/// joining may spawn a task that several streams share, and the HTTP handler's runtime for slow
-/// requests could delay that task.
+/// The source of the changes for one HTTP stream. It stays `New` until the connection first asks
+/// for data, and only then creates its `FeedReader`.
+///
+/// Creating a `FeedReader` may spawn a task that several streams share. If the HTTP handler did
+/// that, the task would land on the runtime for slow requests, where other work could delay it.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),

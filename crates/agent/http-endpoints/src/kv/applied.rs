@@ -81,7 +81,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             // values. Otherwise a later read may have returned another writer's values, so only a
             // read at exactly `index` counts.
             //
-            // This goal replaces the one chosen above, even if the request also has `push`.
+            // `goal` is the version that a node must have to count as up to date. The parameter
+            // `written` determines it even if the request also has `push`.
             Ok(intact_count) => {
                 let written = Written {
                     index,

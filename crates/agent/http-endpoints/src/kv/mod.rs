@@ -40,7 +40,8 @@ use crate::kv::audited_keys::ChangedKeys;
 
 /// A response with more bytes than this reserves its memory before it is built.
 const UNRESERVED_BYTES_MAX: usize = 4 << 20;
-/// The slot in which a query result caches its JSON. KV results need only one.
+/// A query result can cache several JSON encodings of itself, each under a number. A KV result has
+/// only one encoding, and this is its number.
 const ONLY_JSON_VIEW: usize = 0;
 /// The response header that warns of an invalid key. Source: Consul's behaviour, as recorded in
 /// transcripts/kv/names.txt.

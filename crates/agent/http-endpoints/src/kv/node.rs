@@ -121,9 +121,10 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(ClusterError::UnknownRequest) => None,
         // The default origin, with an empty cluster id, means "unknown for this read".
         Err(_) => Some(KeysOrigin::default()),
-        // The origin and the keys were read separately, and the cluster could have been rebuilt in
-        // between. As a spot check, `of` returns "unknown" unless both reads saw the same first
-        // key, created at the same index.
+        // `found` says which cluster the keys come from. But it was read separately from the keys,
+        // and the cluster could have been rebuilt in between. So `of` checks that both reads saw
+        // the same first key, created at the same index. If not, it returns the default value,
+        // which means that the cluster is unknown.
         Ok(found) => Some(found.of(&stored_rows)),
     };
     let last_applied_entry = stored.at;
@@ -182,8 +183,9 @@ fn wait_for_finished(rollouts: &NodeSteps) -> Wait {
 /// This ends a blocking query, because indexes from one cluster are meaningless in another. It
 /// never completes if `expected_id` is empty.
 async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
-    // This agent announces its cluster in its own gossip tags. A change to any of its tags ends the
-    // wait, without a new check of the id: ending a blocking query early is harmless.
+    // This agent's gossip tags say which cluster it belongs to, so they change when it moves to
+    // another cluster. For simplicity, return on any change of the tags, even if the cluster is
+    // still the same. Ending a blocking query early is harmless.
     let own_tags = |members: &Members| {
         members
             .get(api.config.node.name.as_str())
@@ -204,7 +206,8 @@ async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
             return;
         }
     }
-    // No replacement can be detected, so leave it to the other reads to end the blocking query.
+    // This function cannot detect a change of cluster, so it never completes. The caller's blocking
+    // query still ends when its data changes or its time is up.
     std::future::pending::<()>().await;
 }
 

@@ -114,9 +114,8 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     options::own_datacenter(&call.params, &api.config)?;
     api.mesh().require_enabled()?;
     // A client may read the CA configuration and send it back, but must not change its `State`
-    // field. A read returns `State` as a copy of the key `test_state` in `Config`. A client that
-    // sends both back unchanged therefore sends equal values, so the stored configuration is not
-    // consulted.
+    // field. As in Consul, the `State` that a client reads is just a copy of the setting
+    // `test_state` in `Config`. So detect a change by comparing those two values in the request.
     let test_state = request
         .config
         .as_ref()

@@ -26,8 +26,9 @@ use tribune_state::paged_lists::is_sidecar;
 /// built. It covers all clones of the pair, but not the two service names.
 pub(super) const PAIR_BYTES: usize = 512;
 
-/// As `PlanInputs::agent_memory_bytes`, this gives a proxy's plan the standard size limit of 32
-/// MiB. An agent with much memory allows larger plans, whose further calls are not listed here.
+/// The value of `PlanInputs::agent_memory_bytes` that limits a proxy's configuration to the
+/// standard 32 MiB. An agent with much memory allows more, so a proxy with a larger configuration
+/// may call services that this module does not find.
 const AGENT_MEMORY_UNKNOWN: usize = 0;
 
 /// A calling service and the service that it calls.
@@ -77,8 +78,8 @@ impl Declared {
         Ok(())
     }
 
-    /// Records a call that is addressed to the selected service, but that a router, splitter or
-    /// resolver sends elsewhere. Unlike `add_pair`, this charges `memory` even for a duplicate.
+    /// Records a call that is addressed to the service that the HTTP request asks about, but that a
+    /// router, splitter or resolver sends elsewhere.
     fn add_via(&mut self, pair: &Pair, memory: &mut AnswerMemory) -> Result<(), HttpError> {
         memory.add(pair.estimated_bytes())?;
         let destinations = self.via.entry(pair.source.clone()).or_default();
@@ -191,8 +192,9 @@ impl Declarations<'_> {
         if ends_locally {
             return true;
         }
-        // The call ends in another datacenter. That is no rerouting if the proxy's upstream itself
-        // names that datacenter, so it counts only if the proxy asks for the local service.
+        // The call ends in another datacenter. If the proxy's upstream names that datacenter
+        // itself, the call has not been rerouted. So return true only if the proxy asks for the
+        // service in the local datacenter.
         has_local_upstream(proxy, selected, self.datacenter)
     }
 

@@ -256,7 +256,8 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             continue;
         }
         let shown = intention.shown();
-        // The two arrays give the JSON the same indentation as it will have in the response.
+        // Measure how many bytes the intention adds to the response. There it is nested two levels
+        // deep, so wrap it in two arrays to count the indentation of pretty-printed JSON too.
         let json_bytes = match_count * to_json(&[[&shown]], layout).len();
         found.memory.add(match_bytes(&intention, json_bytes))?;
         matched.push((intention, shown));

@@ -64,9 +64,9 @@ impl Entries {
     ) -> BoxFuture<'a, Result<Entries, HttpError>> {
         Box::pin(async move {
             let options = Options::parse(call, &api.config)?;
-            // The response to a `?cached` request says in the `X-Cache` header whether it came from
-            // a cache. The header does not affect how the entries are read: a repeated request is
-            // normally just reported as a hit.
+            // The response to a `?cached` request has an `X-Cache` header. `cached` only chooses
+            // the value of that header, and does not affect how the entries are read. To imitate
+            // Consul's cache, `note` reports a hit if it remembers an identical earlier request.
             let cached = if options.cached {
                 let revalidates = false;
                 api.caches.reads.note(&(&which, &call.caller), revalidates)

@@ -68,12 +68,12 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         .with_services(&api, names, &options)
         .await?;
 
-    // During an outage, a client agent answers the two catalog reads from its cache, so their data
-    // may be older than `meta` claims. Report the oldest index and the longest time since contact
-    // with the leader.
+    // During an outage, a client agent reads `declaring_catalog` and `neighbours` from its cache,
+    // so they may be older than `meta` claims. Report the longest time since contact with the
+    // leader, and lower `meta.index` to the index of an outdated read.
     //
-    // `meta.index` covers both the catalog and the configuration entries. A catalog read is
-    // outdated only if it is behind the catalog's own index.
+    // Recognise an outdated read by comparing it with `catalog_index`. `meta.index` also covers the
+    // configuration entries, so it can be higher than the index of a current read.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
     for part in [&declaring_catalog, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);

@@ -86,7 +86,8 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
         datacenter,
     };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
-    // The memory account that began with the entries goes on to count the whole response.
+    // `all_entries.memory` tracks the memory of the configuration entries that were read above. Use
+    // it to track everything else that the response needs, too.
     let response_memory = &mut all_entries.memory;
     let declared = declarations.pairs(service, response_memory)?;
     for pair in declared.pairs {
@@ -124,7 +125,9 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     // traffic statistics, and in the catalog read.
     let is_filtered = filter.is_filtered() || list.is_filtered || acls_hide_instances;
 
-    // Overflow entries are not real pairs, so remove them before the pairs are described.
+    // Traffic statistics cover a limited number of pairs of a calling and a called service. All
+    // further calls are counted under the name `*`. That is not a real service, so remove those
+    // entries.
     let incomplete = remove_overflow(&mut pairs);
 
     let intention_entries = Entries::read(&api, &request, intentions_query(&pairs)).await?;
@@ -365,8 +368,9 @@ fn describe_services(
         for instance in instances {
             counts.add(health.of(instance));
         }
-        // Agents announce by gossip which of their proxies report no traffic statistics. If ACLs
-        // hide instances, `Complete` becomes `Partial`, because a hidden proxy might not report.
+        // Find out from gossip whether all, some or none of this service's proxies report traffic
+        // statistics. If ACLs hide instances, the answer is at best "some", because a hidden proxy
+        // might not report.
         let reporting = announcements.reporting(proxies, acls_hide_instances);
         // `is_counted` tells the API client that the service's proxies are known to report calls.
         let is_counted = match reporting {

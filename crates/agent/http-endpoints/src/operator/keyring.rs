@@ -174,7 +174,8 @@ async fn check_all(
 /// - WAN gossip considers all its servers failed, or considers a running server failed;
 /// - it has no leader;
 /// - it is remote, and cannot list its keys;
-/// - it is remote, its agents' keys do not allow the change, and the caller may change them.
+/// - it is remote, and its agents' keys do not allow the change. This is ignored if the caller
+///   lacks `keyring:write` there, because the change then skips that datacenter.
 ///
 /// An error blocks the change too: `check_all` turns it into a reason.
 async fn obstacles(
@@ -216,8 +217,8 @@ async fn obstacles(
         return Ok(NO_OBSTACLES);
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
-    // A datacenter that could not even list its keys is failing. It blocks the key change whatever
-    // the caller's permissions there are.
+    // A datacenter that could not even list its keys is failing, and blocks the key change. Return
+    // at once, so that the exception below, for a caller without `keyring:write`, does not apply.
     let is_failing = listed.report.is_err();
     if obstacles.is_empty() || is_failing {
         return Ok(obstacles);
@@ -249,8 +250,9 @@ async fn cut_off_servers(
     }
     let call = ServerCall::TestLinks(datacenter.name.clone());
     let CallOutcome::Links(tests) = local_api.cluster.call(call, Caller::Anonymous).await? else {
-        // Without the test results, a server that gossip considers dead may still be running, and
-        // would miss the key change. So block the change.
+        // The server has not tested its connections to the datacenter, so it is unknown whether the
+        // servers that gossip considers dead are still running. A running one would miss the key
+        // change, so block the change.
         return Err(ClusterError::UnknownRequest.into());
     };
     // The `Link::Key` test connects to a server's RPC port. It therefore reaches a running server

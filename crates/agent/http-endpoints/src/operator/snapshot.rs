@@ -115,8 +115,9 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // rule, so ask the servers whether they would allow one.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
-        // Only a conflict means that a rollout is under way. The trial push serves just to detect
-        // that, so its other refusals and errors do not fail the dry run.
+        // The query above simulates a bulk write to these keys, only to learn whether a change to
+        // them is being rolled out, which would make the real restore fail. That case yields a
+        // conflict. Other refusals and errors are ignored.
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
             return Err(HttpError::new(StatusCode::CONFLICT, message.clone()));
         }

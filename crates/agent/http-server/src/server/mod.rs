@@ -267,8 +267,9 @@ impl<S: Service> Server<S> {
             }
         };
 
-        // hyper also reports a timeout for a keep-alive connection that is merely idle, so the
-        // connection may stay open after a timeout. Any other result ends it.
+        // hyper's timeout for request headers also fires on a keep-alive connection that is merely
+        // idle. So after a timeout, the code below decides whether to keep the connection. Any
+        // other result closes it.
         let Err(error) = ended else {
             return None;
         };

@@ -185,10 +185,11 @@ struct FederationGateways {
     datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Lists the mesh gateways for WAN federation, but only those of this datacenter.
+/// Lists this datacenter's mesh gateways for WAN federation.
 ///
-/// Tribune's servers connect to each other directly. So a gateway can ask another datacenter for
-/// its gateways, with an `Internal.ServiceDump` call.
+/// The gateways of other datacenters are left out. A gateway can fetch those with an
+/// `Internal.ServiceDump` call to the other datacenter, which Tribune's servers reach without going
+/// through a gateway.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();
