@@ -213,7 +213,7 @@ fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
             parameters.insert(flag.to_owned(), text.into());
         }
     }
-    if let Some(id) = flags.text("service-id") {
+    if let Some(id) = flags.given("service-id") {
         parameters.insert("service_id".to_owned(), id.into());
     }
     if !flags.list("tag").is_empty() {
@@ -340,6 +340,7 @@ mod tests {
         assert_eq!(found.target, "/v1/agent/service/web1");
         // A flag that is empty is one that was not given.
         assert!(parse("-type=nodes -key= -passingonly=").is_ok());
+        assert!(parse("-type=nodes -service-id=").is_ok());
     }
 
     /// Source: transcripts/cli/watch.txt.

@@ -3,7 +3,7 @@
 //! `Reader`. Indexes are found without the rows, because blocking queries often need nothing else:
 //!
 //! - `answer_index` is the index of the last change to the rows. A blocking query reports it.
-//! - `index_without_wait` replaces that index for two kinds of query, if they do not block.
+//! - `index_without_wait` can replace that index for two kinds of query.
 //! - `ReadIndexes::change`, from `indexes`, is not reported. It decides when a blocking query
 //!   wakes.
 //!
