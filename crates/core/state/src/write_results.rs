@@ -111,8 +111,9 @@ impl WriteResults {
         process.last_write = at;
         process.answered = process.answered.max(promised);
         // The agent has promised not to retry its writes up to the sequence number `promised`, so
-        // free the records of those writes. Do not free up to `process.answered`: that number can
-        // rise without a promise, so it may cover writes that the agent will still retry.
+        // free the records of those writes. `process.answered` would be the wrong limit, because
+        // the servers also raise it when they shorten `process.dropped` to save memory. It may thus
+        // cover writes that the agent will still retry.
         process.dropped.retain(|(_, last)| *last > promised);
         self.remove_through(id, promised);
         if self.processes.len() > PROCESSES_MAX {

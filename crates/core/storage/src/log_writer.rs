@@ -245,9 +245,9 @@ impl<D: Disk> LogWriter<D> {
             return;
         }
         self.is_removed = is_removed;
-        // Tell the consensus code that the log's files have gone missing, or have been put back.
-        // The second case needs no event of its own: the consensus code looks only at the latest
-        // event, and takes a `Space` event to mean that the log is writable.
+        // Tell the consensus code that the log's files have gone missing, or have been put back. If
+        // they are back, send the ordinary report of free disk space, `LogEvent::Space`. The
+        // consensus code takes that report to mean that the log is writable again.
         let event = if is_removed {
             LogEvent::AppendWaits(Obstacle::Removed)
         } else {

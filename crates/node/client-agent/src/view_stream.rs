@@ -114,11 +114,11 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // Record the time of the server's last message as the arrival time of these
-                // changes. The current time could be much later on a busy machine, and that could
-                // lock out valid ACL tokens. If a server last confirmed a token long before some
-                // data arrived, the cache withholds that data, because the token may have been
-                // revoked in between.
+                // The cache records when each batch of changes arrived. It withholds a batch from a
+                // token that was last confirmed long before that time, because the token may have
+                // been revoked in between. On a busy machine, this task may run long after the
+                // batch arrived, so the current time could lock out valid tokens. Use the time of
+                // the server's last message instead.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

@@ -389,9 +389,9 @@ fn check_without_identity(
     if !has_log && !options.is_client {
         options.require_accepted(path, LOG_DIR, MISSING_LOG_TEXT, "to start without any")?;
     }
-    // Return only the loss of `identity.json`, even if the Raft log is missing too. A server that
-    // has lost its log needs a new Raft id. It gets one anyway, because its identity is created
-    // afresh when both are missing.
+    // If the Raft log is missing too, the server needs a new Raft id, which is what
+    // `IdentityLoss::WholeLog` would ask the caller for. `IdentityLoss::Identity` is enough here,
+    // because the caller creates a whole new identity when both files are missing.
     Ok(Some(IdentityLoss::Identity))
 }
 

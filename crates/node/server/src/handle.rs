@@ -526,9 +526,10 @@ impl ClusterStatus for Server {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
                     LEADER_SILENT
                 }
-                // The test query has not failed for lack of a leader. So the client got "no leader"
-                // only because this cluster refuses reads with that error during a migration, while
-                // Consul's servers may have newer data.
+                // `probe` has succeeded, or has failed with an error that is not about the leader.
+                // So the leader is not the problem. The client got "no leader" because this cluster
+                // refuses most reads during a migration, while Consul's servers may have newer
+                // data.
                 Ok(_) => SUPERSEDED,
             };
             Some(cause.to_owned())

@@ -81,11 +81,11 @@ impl CallOutcome {
             return;
         }
         // If the client has disconnected before the error response arrived, its own sidecar has
-        // normally counted the call as a timeout. Mark the error as late, so that the cluster's
-        // leader does not count the failure twice.
+        // normally counted the call as a timeout. Mark the error as late, which tells the cluster's
+        // leader not to count the failure a second time.
         //
-        // Do so even if the client left quickly. It may have cancelled the call, which its sidecar
-        // does not count, but this proxy cannot tell that from a short timeout.
+        // This proxy cannot tell a timeout from a call that the client has cancelled, so it treats
+        // both as timeouts.
         if self.has_client_left.get() {
             counters.add_late_error();
             counters.note_cause(FailureCause::Timeout);

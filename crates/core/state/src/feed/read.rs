@@ -140,8 +140,9 @@ fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<Rese
 /// The new leader's epoch is recorded only by a later entry. A subscriber that stopped at the empty
 /// entry would have a new index with the old epoch, which could look like a loss of writes.
 fn index_to_continue_from(view: &View) -> Index {
-    // The age clock pauses when a log entry has no timestamp, and resumes at the next command. So a
-    // paused clock shows that the last entry was empty.
+    // Find out whether the last log entry is a new leader's empty entry. `age_clock`, which
+    // measures the cluster's running time, shows this: it pauses at an empty entry, and resumes at
+    // the next command.
     let is_last_empty = view
         .system()
         .age_clock

@@ -281,9 +281,10 @@ impl HistoryTables {
                 return;
             }
         }
-        // `row.creation` records the key's first write, and cannot be cleared. From here on, the
-        // key's history is `changes` instead. Queries check for an outdated `row.creation` only in
-        // rows up to the index `notes_dropped_through`, so raise that index to include this row.
+        // Store `changes` as a separate list. If the row itself holds the key's history in
+        // `row.creation`, the list replaces that field, but the field cannot be cleared. Scans look
+        // for a replacing list only for rows up to the index `notes_dropped_through`, so raise that
+        // index to include this row.
         if let Some(row) = row.filter(|row| has_creation_note(row)) {
             raise(&mut self.notes_dropped_through, row.modify_index);
             self.convert_to_list(row);
@@ -571,9 +572,9 @@ impl HistoryTables {
         lists
     }
 
-    /// Removes keys from the history that were written only once and keep that write in
-    /// `row.creation`, and returns their rows. Takes only the keys that match `target` and fall
-    /// under the retention rule for `rule_prefix`.
+    /// Takes keys out of the retention rule for `rule_prefix`, so that the caller can put them
+    /// under a changed rule, and returns their rows. Takes only the keys that match `target` and
+    /// whose whole history is the single write in `row.creation`.
     fn take_noted_rows(&mut self, target: &KeyOrPrefix, rule_prefix: &Key) -> Vec<Arc<KvRow>> {
         let mut rows: Vec<Arc<KvRow>> = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &rule_prefix.0) {

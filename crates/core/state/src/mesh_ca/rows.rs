@@ -128,11 +128,11 @@ impl ConnectTables {
             .iter()
             .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
-            // The restore has switched this datacenter from one CA, A, to another, B. Remove the
-            // ledger entries that record A's roots as having signed our agents' certificates.
-            // Otherwise, a later restore of a backup of A would find A's roots there, and conclude
-            // that the CA has not changed. It would then keep trusting B's roots, although it is
-            // meant to replace them.
+            // The restore has switched this datacenter from one CA, A, to another, B.
+            // `was_own_root` recognizes our earlier roots by the records of which roots have signed
+            // agent certificates, so remove those records. Otherwise, a later restore of a backup
+            // of A would look like an older state of the current CA, and B's roots would wrongly
+            // stay trusted.
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;

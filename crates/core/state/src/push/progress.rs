@@ -164,10 +164,9 @@ impl TargetVersion {
             TargetVersion::Index(index) => {
                 let required_index = index.min(newest);
                 let has_all_changes = version.index >= required_index.0;
-                // A rollout gives a node trial values that override the stored keys. If the node
-                // still uses those of a rollout that has ended, we cannot tell here whether they
-                // were stored or cancelled. So the node counts as out of date until it reads the
-                // keys again.
+                // A rollout lets a node try new values before they are written to the KV store. If
+                // the node still uses the values of a rollout that has ended, that rollout may have
+                // been cancelled. So the node counts as out of date until it reads the keys again.
                 let is_running = |id: &u64| running.contains(&Index(*id));
                 has_all_changes && rollouts_in_use.iter().all(is_running)
             }
@@ -253,9 +252,10 @@ fn sync_state(sync: &SyncStatus, reaches_target: &dyn Fn(&KeysVersion) -> bool) 
     // error has nothing to do with the keys' values, for example because the node may not read the
     // keys. Newer values will not help then.
     let fails_every_version = failed.index == NO_VERSION;
-    // If the error concerns only a version of the keys that does not meet the target, the node may
-    // still succeed with the target version, so it is only behind. An error while or after applying
-    // the target version is a failure.
+    // The node has reported an error in applying the keys. If the error is about other values than
+    // the awaited ones, the node may still succeed once the awaited values arrive, so it is only
+    // behind. The node has failed if the error came while or after it applied the awaited values,
+    // or if no values can fix the error.
     if has_applied_target || fails_every_version || reaches_target(failed) {
         NodeState::Failed
     } else {

@@ -62,12 +62,13 @@ pub enum PushBody {
 }
 
 /// Tells a node which cluster its synced keys come from, and when that cluster was last restored or
-/// recovered.
+/// recovered. If keys disappear, the node can then tell whether they may have been lost rather than
+/// deleted.
 ///
-/// The node fetches the keys with a separate query, and the cluster might be rebuilt or restored
-/// between the two queries. To help detect that, this answer includes the first key under the
-/// synced prefix. If the fetched keys start with a different one, the node treats their origin as
-/// unknown.
+/// The node fetches the keys with a separate query, and a restore may happen between the two
+/// queries. So this answer also names the first key under the synced prefix. If the fetched keys
+/// start with a different key, the two answers come from different states, and the node ignores
+/// this one.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
@@ -173,11 +174,11 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    // `floor` is the lowest index that these queries report. It keeps a blocking query's index from
-    // going backwards when old rollouts are removed.
+    // `floor` is the lowest index that a `PushQuery` reports. It keeps a blocking query's index
+    // from going backwards when old rollouts are removed.
     //
-    // The variants `Intact`, `Origin` and `Followers` of `PushQuery` report `floor` even if their
-    // result has changed since. They are therefore not suitable as blocking queries.
+    // The arms below that return just `floor` do not track when their result changes, so they are
+    // not suitable for blocking queries.
     let floor = tables.pushes.floor;
     match query {
         PushQuery::Rollouts(prefix) => {

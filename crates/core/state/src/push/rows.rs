@@ -196,9 +196,9 @@ impl Rollout {
     /// the other nodes that sync a changed key must report too, unless they have been down since
     /// before the rollout.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
-        // A node that was sent the new values must confirm to the leader that it has applied them.
-        // Keep waiting for that even if the node has stopped syncing the keys, or it would count as
-        // up to date.
+        // A node that was sent the new values must confirm that it has applied them. If it has
+        // stopped syncing the keys, expect a report for the rollout's prefix anyway. Otherwise, the
+        // rollout would continue as if the values had worked on that node.
         let must_report =
             |node: &NodeName| self.follower(catalog, pushes, node, Some(&self.prefix));
         if self.written().is_none() {

@@ -102,10 +102,10 @@ impl Epochs {
         let mut vector = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(end_indexes) {
-            // An era is the part of the log between two restores or recoveries. To check that one
-            // datacenter has replicated from another before, the two look for a common era in their
-            // version vectors. So every era gets an entry in `vector`, even if it begins after
-            // `last`.
+            // To check that one datacenter has replicated from another before, the two look for a
+            // common era (the log between two restores or recoveries) in their version vectors. So
+            // the first epoch of each era is always included. Any other epoch is included only if
+            // it has begun by `last`, the highest index that `vector` covers.
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
                 vector.0.insert(start.epoch, end.min(last));

@@ -105,10 +105,10 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    // Find out whether any of the command's rows is replicated from another datacenter. Include
-    // replicated rows that still accept ordinary writes. They accept those only because older
-    // versions of Tribune replicate with ordinary writes, and replication does not need this
-    // command.
+    // Refuse the `Adopt` command if any of its rows is replicated from another datacenter. Ordinary
+    // writes to some replicated rows are allowed, because older versions of Tribune store
+    // replicated rows with such writes. Replication never stores rows with `Adopt`, so that
+    // exception does not apply here.
     let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
     let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();

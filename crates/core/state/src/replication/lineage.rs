@@ -102,8 +102,8 @@ impl VersionVector {
         if write.epoch == folded_epoch {
             // `write` is so old that the id of its leader's epoch was replaced by an id that many
             // old leaders share. `self` may still list it under the original id, which we cannot
-            // recover. So accept an entry for any leader in the same era (the time between two
-            // restores or recoveries).
+            // recover. So assume that `self` includes the write if it has reached the write's index
+            // under any leader of the same era (the time between two restores or recoveries).
             return self
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
@@ -233,10 +233,12 @@ impl Lineage {
         }
     }
 
-    /// Removes redundant entries from the version vectors. A vector has an entry for each leader's
-    /// stretch of the log. To save space, a datacenter merges its oldest stretches under one shared
-    /// id. An old leader's own entry is redundant once the entry for that shared id has reached the
-    /// same index.
+    /// Removes redundant entries from the version vectors.
+    ///
+    /// A vector maps each epoch (one leader's stretch of the log) to the last index seen in it. A
+    /// datacenter merges its oldest epochs under one shared id, so a vector may list both an
+    /// epoch's original id and the shared id. The original id is removed if its index is no higher
+    /// than that of the shared id.
     pub(super) fn forget_folded_epochs(&mut self) {
         for vector in self.0.values_mut() {
             vector.forget_folded_epochs();

@@ -190,9 +190,9 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
         // of it. The operator has just resolved that conflict by copying the token here.
         branch: NOT_DIVERGED,
     };
-    // Without an entry in `versions`, the token would count as created in this datacenter. The
-    // entry also holds the current index, so that a later local write to the token can be
-    // recognized by its higher index.
+    // Record that the issuer of this login token is unknown, or the token would count as issued by
+    // this datacenter. `stored_at` lets `with_version` notice if the token is later changed or
+    // recreated here, which makes the recorded `version` outdated.
     let stored_at = index;
     copies.versions.insert(row.id(), (version, stored_at));
 }

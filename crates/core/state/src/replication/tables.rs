@@ -330,10 +330,10 @@ impl CopyTables {
     /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
     /// changes uses them to detect that a client agent has seen writes that were later lost.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
-        // Each kind of row has its own list of epochs (stretches of the log between elections,
-        // restores and recoveries). The caller streams changes to client agents, and needs only the
-        // list for KV keys. Configuration entries begin a new epoch whenever keys do, and ACL
-        // objects are not streamed to agents.
+        // ACL objects have their own list of epochs (stretches of the log between elections,
+        // restores and recoveries), because they can be restored alone. They are not streamed to
+        // client agents, so use the list for KV keys, which begins a new epoch at every full
+        // restore.
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 

@@ -153,12 +153,13 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
     }
 }
 
-/// Records a local change of a row for replication. Call this after `note_revocation`, because the
-/// change log lists a revoked token even if another datacenter owns it.
+/// Records a local change of a row for replication. Call `note_revocation` first, because this
+/// function checks whether the row is on the list of revoked tokens.
 ///
-/// Returns true if the caller must wake the datacenters that replicate from this one. That is the
-/// case for the first ACL object and the first configuration entry that a Raft entry changes. A
-/// write to a KV key already wakes the queries that replicate it.
+/// Returns true if the caller must wake the datacenters that replicate from this one. One wake-up
+/// covers a whole Raft entry, so only the entry's first ACL object and first configuration entry
+/// return true. A KV key returns false, because writing it already wakes the queries that replicate
+/// it.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();

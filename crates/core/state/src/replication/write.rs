@@ -254,9 +254,9 @@ fn remove_outdated_streams(
             }
             Some(_) => {}
             // This datacenter stops replicating the rows in `scope`, and becomes their owner. It
-            // tells other datacenters that its own writes reach up to the index `log.last`. Advance
-            // that index, because local edits of replicated rows, such as a resolved conflict, may
-            // not have done so.
+            // tells other datacenters that its own writes end at the index `log.last`, but local
+            // edits of replicated rows usually do not advance that index. Advance it here, or those
+            // edits would be missing from the writes that we report.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -605,17 +605,16 @@ fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
 /// unrelated cluster, and when an operator copies an entry here to resolve a conflict.
 fn deletions_count_as_own(writer: &Writer<'_>) -> bool {
     match writer.tables.copies.streams.get(&CopyScope::Entries) {
-        // If we replicate from an unrelated cluster (`is_foreign`), we do not track its writes.
-        // When its changes delete an intention here, we record our own log entry as the deletion
-        // instead. We can then still check whether another datacenter has seen the deletion.
+        // A deleted intention is recorded with the write that caused the deletion, so that we can
+        // check whether another datacenter knows of it. We do not track the writes of an unrelated
+        // source cluster (`is_foreign`), so a deletion that comes from there counts as our own
+        // write.
         Some(stream) => stream.is_foreign,
         // This datacenter does not replicate configuration entries, so an operator must be copying
-        // a secondary's entry here to resolve a conflict. That is our own write, so record the
-        // intentions that it removes as deleted by us. We can then check exactly whether another
-        // datacenter has seen the deletion.
+        // a secondary's entry here to resolve a conflict. That is our own write, so return true.
         //
-        // Older versions of Tribune record these deletions as replicated. All servers must store
-        // the same record, so the result depends on the cluster's log format.
+        // Older versions of Tribune return false here, and all servers must store the same state.
+        // So return false until the cluster's log format shows that every server has been upgraded.
         None => writer.tables.system.level >= LEVEL_ADOPTED_DELETIONS,
     }
 }

@@ -212,8 +212,9 @@ fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
 }
 
 /// Copies the regular expression `pattern` into `text` while visiting its syntax tree. Each
-/// character and character class is passed through `replace`, which can make it match further
-/// spellings. Anchors are removed, so that the result can be part of a longer expression.
+/// character and character class is passed through `replace`, which may, for example, turn `/` into
+/// an expression that also matches `//`. Anchors are removed, so that the result can be part of a
+/// longer expression.
 struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,

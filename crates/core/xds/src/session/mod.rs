@@ -411,9 +411,9 @@ impl Session {
             let may_skip_preview = !has_sent_before || !self.needs_preview;
             let is_sent_ahead = is_grpc_route && may_skip_preview;
             if is_first_full_list || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
-                // If a TLS secret is identical to the one last sent, its file paths are written
-                // differently (`dir/./file`), so that Envoy reads the files again. Other resources
-                // are sent as they are.
+                // A TLS secret is sent again when Envoy should retry reading its files, but Envoy
+                // ignores identical bytes. So `next_spelling` returns a repeated secret with its
+                // paths written as `dir/./file`. It returns other resources unchanged.
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if is_grpc_route {
                 // Calls would fail on routes to clusters that the gRPC client has not loaded. First
@@ -521,9 +521,9 @@ impl Session {
     /// rejection counts too, so that a bad list does not block other resources forever.
     fn has_endpoints(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
-        // as a placeholder. Its answer to that placeholder does not count, because it still lacks
-        // the real list. But if the real list is empty too, no update will follow, so the answer
-        // must count.
+        // as a placeholder. Return false while the client has only that placeholder, even if it has
+        // acknowledged it. If the real list is empty too, no update will follow, so treat the
+        // placeholder as the real list.
         let placeholder = self
             .held(Endpoints, cluster)
             .and_then(|held| held.resource.as_ref())

@@ -205,8 +205,9 @@ impl Selection {
             Vec::new()
         };
         if away.is_empty() {
-            // No unhealthy or missing instance needs to stay in use, so use just the `usable` ones.
-            // This also clears the deadline `away_until`.
+            // `away` lists the instances that stay in use for a grace period because their agents
+            // may just be restarting. There are none, so use only the `usable` instances. This also
+            // clears `away_until`, the end of the grace period.
             return self.update_all(usable, critical, now);
         }
 

@@ -173,9 +173,10 @@ impl Traffic {
 
     /// Handles a report of the cluster's status that a server has sent without being asked.
     ///
-    /// After a change of leader, the agent must still ask for the status itself, because
-    /// `self.requests` learns whether the server has a leader only from the reply. So this method
-    /// does not update `status_leader`, whose outdated value triggers that request.
+    /// If the report names a new leader, `status_leader` deliberately keeps the old one. The
+    /// server's next answer then differs from `status_leader`, which makes the agent ask for the
+    /// status. That request is needed because only the code that handles its reply tells
+    /// `self.requests` whether the server has a leader.
     fn receive_report(
         &mut self,
         now: Duration,

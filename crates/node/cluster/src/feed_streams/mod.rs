@@ -544,8 +544,9 @@ async fn follow(
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
-        // An empty batch wakes no subscriber. Its end is still stored in `quiet_until`, so that a
-        // subscriber can move forward to there when it is next asked for its resume point.
+        // Even an empty batch advances the position in the feed, but it wakes no subscriber. Store
+        // the new position in `quiet_until`, from where `FeedReader::position` picks it up for a
+        // subscriber that is up to date.
         latest.send_if_modified(|latest| {
             latest.rewind_count += u64::from(is_rewind);
             latest.quiet_until = position;

@@ -73,9 +73,9 @@ async fn follow(
     // gets seals.
     let service_to_seal = if wants_seals { single_service } else { None };
     if service_to_seal.is_none() {
-        // The loop below signs the list of a service's instances after each batch of changes, but
-        // only if there is a `service_to_seal`. Without one, let the batches be written straight to
-        // the connection, which saves waking this task.
+        // This task has nothing to send besides the batches of changes, because the client agent
+        // gets no seals (signed lists of a service's instances). So let the batches be written
+        // straight to the connection, which saves waking this task.
         let handler = handler.clone();
         reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }

@@ -425,8 +425,8 @@ fn primaries_to_compare<'a>(
     const NO_PRIMARY: &str = "";
     let are_both_set = !primary_here.is_empty() && !primary_there.is_empty();
     match (has_acl_here, has_acl_there) {
-        // With ACLs, both datacenters must get their ACL data from the same primary. So compare the
-        // two names even if one is empty.
+        // With ACLs, both datacenters must get their ACL data from the same primary. So it is also
+        // a mismatch if one datacenter names a primary and the other names none.
         (true, true) => (primary_here, primary_there),
         // ACLs on only one side are a misconfiguration, which must show up as a mismatch.
         (true, false) => (primary_here, NO_PRIMARY),

@@ -154,9 +154,10 @@ fn is_any_copy_behind(
             // record of which of its writes have arrived.
             !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
-            // We replicate these keys from a third datacenter, so we cannot check whether `write`
-            // has arrived. Assume that it is missing only if that datacenter gets the keys from
-            // `writer`, and our replication is not working.
+            // We are checking whether a write made in the datacenter `writer` has arrived here.
+            // These keys reach us through a third datacenter, so we have no record of that. Report
+            // the write as missing only if it has to come this way, and our replication from the
+            // third datacenter is not working. Otherwise, assume that it has arrived.
             is_relayed_from(&current, &scope, writer) && !is_replication_working(server, &scope)
         };
         if is_behind {

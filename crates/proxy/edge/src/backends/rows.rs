@@ -208,10 +208,11 @@ impl Rows {
             let are_tags_in_effect = has_healthy_declarer(tags);
             for key in keys.iter() {
                 let has_rules_of_others = !are_tags_in_effect && healthy_backends.contains(key);
-                // If `has_rules_of_others` is true, this instance is critical, and the backend's
-                // access rules come from healthy instances with other tags. Those rules may be too
-                // lax for this instance. So leave it out if a panic threshold could send it
-                // requests although it is critical.
+                // Instances set a backend's access rules in their service tags, and the tags of
+                // healthy instances take precedence. If `has_rules_of_others` is true, this
+                // instance is critical and its own tags are ignored, so the rules in force may be
+                // laxer than it wants. Leave it out if the backend could fall back to critical
+                // instances (`may_panic`).
                 if has_rules_of_others && may_panic(key) {
                     continue;
                 }
