@@ -773,18 +773,19 @@ impl Planner<'_> {
             ..
         } = &self.comparison;
         let needs_new_branch = match source_row {
-            // We are rejecting the source's row, but ours has the same `branch` number. Other
-            // datacenters could then take our row for a later edit, and overwrite theirs. So give
-            // our row a new number, unless we have seen the source's write before and dealt with it
-            // then.
+            // We are rejecting the source datacenter's version of this row. Other datacenters
+            // recognize two versions as conflicting by their different `branch` numbers. Here the
+            // numbers are equal, so they could take our version for an ordinary update and adopt
+            // it. Give ours a new number, unless we have already handled this write of the source
+            // earlier.
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source lacks the row, or the two rows already have different `branch` numbers.
-            // Our row needs a number of its own, so that other datacenters report a conflict
-            // instead of adopting it. So assign one if it has none. Also assign a new one if the
-            // source has writes that we have not seen, because one of them may be a further change
-            // to this row that we are rejecting.
+            // We keep our row against the source datacenter's state, so the row needs a `branch`
+            // number: a random mark that makes other datacenters report a conflict instead of
+            // adopting the row. Assign a mark if the row has none. Replace an existing mark if the
+            // source has writes that are new to us. We may be rejecting one of them too, and a
+            // datacenter whose row already has the old mark would not notice that conflict.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();

@@ -404,11 +404,12 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
     // Remember if this datacenter has been the primary. A former primary replicates all global ACL
     // tokens from the new one, so that a promotion needs no change to its settings.
     ownership.was_primary |= context.is_primary();
-    // An edit of `primary_datacenter` can be ignored as outdated if several datacenters have been
-    // promoted since the setting was last current. `configured_in` holds the number of promotions
-    // at that time. If the first promotion that we hear of agrees with the setting, the setting is
-    // current, so update that number. Otherwise, the operator's next edit could be ignored by
-    // mistake.
+    // `configured_in` counts the promotions that had happened when the setting `primary_datacenter`
+    // last changed. If several more happen before the next change of the setting, that change may
+    // be ignored, because it could have been written before the latest promotion. This datacenter
+    // may have been configured after promotions that it only hears of now. So if its setting
+    // already names the promoted datacenter, count those promotions as having happened before the
+    // setting was made.
     let is_first_known_promotion = context.claim().is_none();
     let agrees_with_setting = claim.primary == ownership.configured;
     if is_first_known_promotion && agrees_with_setting {

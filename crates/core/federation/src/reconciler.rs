@@ -412,9 +412,11 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_outdated_setting = context.claim().is_some_and(|claim| {
-        // After at most one promotion since the setting last changed, a `configured` that names a
-        // former primary means that the operator wants to switch back. After several, the operator
-        // may have written the name while that datacenter was still the primary.
+        // The operator has changed the setting `primary_datacenter` to `configured`, which may name
+        // a former primary. If there has been at most one promotion since the previous change,
+        // assume that the operator wants to switch back. If there have been several, the edit may
+        // have been written between two of them and loaded only now. Treat it as outdated, so that
+        // it does not undo the latest promotion.
         let promotions_since_last_edit = claim.term.saturating_sub(ownership.configured_in);
         let has_several_promotions = promotions_since_last_edit > 1;
         has_several_promotions && claim.former.contains(configured)

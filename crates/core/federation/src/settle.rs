@@ -262,11 +262,11 @@ pub fn check_peer(
         if Some(epoch) == current_epoch {
             continue;
         }
-        // `peer`, a third datacenter, has writes that we lack. Fail if they may have changed a row
-        // in `chosen`, because we would then overwrite that row in our source datacenter with an
-        // outdated version. Assume so if `peer` replicated those writes from elsewhere. If `peer`
-        // made them itself, fail only if it also wrote one of the rows in `chosen`, with no restore
-        // or recovery in between.
+        // We are about to write our versions of the rows in `chosen` to the source datacenter. But
+        // `peer`, a third datacenter, has writes that we lack, so our versions may be outdated. If
+        // `peer` replicated those writes from another datacenter, they may concern any replicated
+        // row, so fail. If they are from `peer`'s own log, fail only if our version of a chosen row
+        // comes from the same era of that log (the same period between restores or recoveries).
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {

@@ -353,10 +353,11 @@ impl Comparison<'_> {
             };
         }
 
-        // The source datacenter has deleted this row without seeing our version. Resolve that
-        // conflict when the deletion first arrives, and keep the row if the same deletion arrives
-        // again. But always resolve it for a `service-intentions` entry that the source once had,
-        // because an `allow` intention left in the entry could grant access that was revoked.
+        // The source datacenter has deleted this row without seeing our version. Let
+        // `for_conflicting_deletion` decide whether the row survives. If we have received this
+        // deletion before, that decision has already been made, so keep the row. The exception is a
+        // `service-intentions` entry that the source once had. It is examined every time, because
+        // an `allow` intention left in it could grant access that was revoked.
         let is_intentions_entry_known_to_source =
             intentions_entry(pair.copy).is_some() && self.source_has_seen_creation(pair);
         if is_new_deletion || is_intentions_entry_known_to_source {
@@ -461,10 +462,10 @@ impl Comparison<'_> {
         source_row: &VersionedRow,
         intention: &IntentionId,
     ) -> bool {
-        // `seen_by_source` lists the writes that the source datacenter has received, including
-        // those that it rejected in a conflict. If it may have rejected one of our writes to this
-        // entry, the list cannot show that it has applied our deletion of `intention`. In that
-        // case, assume that it has not.
+        // Normally, our deletion of `intention` counts as missed only if it is not among the writes
+        // that the source datacenter has received (`seen_by_source`). But the source can receive a
+        // write and then reject it in a conflict. If that may have happened to this entry, count
+        // the deletion as missed whether the source has received it or not.
         if may_have_rejected_our_write(pair.copy, source_row) {
             self.copies.has_deleted(intention)
         } else {

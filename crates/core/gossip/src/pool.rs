@@ -255,9 +255,10 @@ impl Pool {
     /// timer fires. Each timer is delayed only once, or a constantly overloaded machine would never
     /// detect a failure.
     fn postpone_overdue_timer(&mut self) {
-        // `postponed_deadline` is the due time of the last timer that was postponed. Postponing
-        // sets the clock back and leaves the due time unchanged, so this comparison keeps a timer
-        // from being postponed twice.
+        // After the process was paused, delay the next timer so that waiting replies are read
+        // before it fires. Timers run on the real time minus `clock_offset`, so raising the offset
+        // delays them without changing their deadlines. Remember the deadline in order to delay
+        // each timer only once, or an overloaded machine might never detect a failed node.
         let deadline = self.state.timers.next().unwrap_or_default();
         if deadline > self.postponed_deadline {
             self.clock_offset += self.state.timing.probe_timeout;

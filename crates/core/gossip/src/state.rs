@@ -177,9 +177,9 @@ impl Local {
 /// it fails.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The gossip tags that this node announces when it stops pretending to have failed. They do
-    /// not mark it as a server, because the purpose of the pretense is that Consul's agents stop
-    /// using it.
+    /// During a migration back to Consul, this server briefly pretends to have failed, so that
+    /// Consul's agents stop using it. These are the gossip tags with which it then announces that
+    /// it is alive. They do not mark it as a server, or the agents would use it again.
     pub tags: Tags,
     /// How many more dead messages this node will send about itself, to make Consul's agents stop
     /// using it as a server. It sends several because UDP packets can be lost.

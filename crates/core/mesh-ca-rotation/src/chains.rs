@@ -222,10 +222,11 @@ pub fn chain_for_intermediate(
     let is_root_from_promotion = primary_trust
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
-    // `primary_trust.chain` holds the certificates that link the primary's active root to older
-    // roots. Leave them out if that root was created when the primary was promoted from secondary.
-    // They then lead through the intermediate certificate that it had as a secondary, which may not
-    // have a CA such as `signer` below it.
+    // Append the certificates that link the primary datacenter's active root to older roots, unless
+    // that root was created when the primary was promoted from secondary. In that case the link
+    // runs through the primary's former intermediate certificate, whose path length constraint
+    // forbids further CAs below it. `signer`, a secondary's intermediate, is such a CA, so that
+    // path would not verify.
     if !is_root_from_promotion {
         chain.extend(primary_trust.chain.iter().cloned());
     }

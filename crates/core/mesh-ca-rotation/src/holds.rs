@@ -29,10 +29,11 @@ const STEP_MS_MAX: u64 = 3_600_000;
 /// in each update, which would never reach zero.
 const LAST_STEP_MS: u64 = 3000;
 
-/// Before a server signs a certificate, the CA root must be set to stay trusted for at least this
-/// many half lifetimes of the certificate, so for 1.5 lifetimes. The leader counts that time down
-/// in steps of up to a third (see `STEP_DIVISOR`). Even if a step comes just after the signing, one
-/// whole lifetime is left.
+/// A CA root must stay trusted until the certificates that it has signed expire. So before a server
+/// signs one, the root's remaining time of trust must be at least this many half lifetimes of the
+/// certificate: 1.5 lifetimes. The extra half is needed because each update of the remaining time
+/// takes a Raft write, so the leader subtracts up to a third of that time at once (see
+/// `STEP_DIVISOR`). Even if it does so just after the signing, one whole lifetime is left.
 const SIGNING_HOLD_LIFE_HALVES: u64 = 3;
 /// The leader counts down the time for which a CA root must stay trusted, with one Raft write for
 /// each step. A step subtracts at most the remaining time divided by this number, until only a few

@@ -199,9 +199,10 @@ impl Reservation {
         // another thread could briefly see this reservation's memory as free, and take it.
         let used_before = used_bytes.fetch_add(bytes, Relaxed);
         used_bytes.fetch_sub(old_bytes, Relaxed);
-        // This function grants `bytes` even beyond the memory budget, so do not record that size in
-        // `peak_bytes`. When memory is scarce, `peak_bytes` determines how far the reservation may
-        // still grow, and exceeding the budget must not raise that limit.
+        // Grant the memory even beyond the budget, or the proxy would keep enforcing outdated
+        // intentions. But do not raise `peak_bytes`. When memory is scarce, a reservation may grow
+        // to twice its `peak_bytes`, so exceeding the budget once would entitle it to even more
+        // memory.
         self.bytes = bytes;
         let used_after = used_before + bytes - old_bytes;
         used_after <= bytes_max.saturating_add(bytes_max / 4)

@@ -412,9 +412,10 @@ impl ProxyUpdater {
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
             // The subscription has returned the same data as before, so the proxy's configuration
-            // is unchanged. But if the previous read failed, return true anyway: the proxy's status
-            // shows that error until the configuration is computed again. Errors about certificates
-            // and instances (`is_forwarded`) never appear in that status.
+            // normally need not be computed again. But if the previous read failed, return true to
+            // have it computed, because that clears the error from the proxy's status. This is
+            // unnecessary for certificates and instances: they are forwarded straight to the proxy,
+            // and their errors do not appear in that status.
             let is_plan_input = !topic.is_forwarded();
             return had_error && is_plan_input;
         }

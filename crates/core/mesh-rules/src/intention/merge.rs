@@ -86,10 +86,10 @@ pub fn without_deleted(
         is_deny || by_deleter.contains_key(caller) || !was_deleted(&caller.name, &caller.peer)
     });
 
-    // Replication detects a change by comparing this function's result with `entry`. So if no
-    // intention was removed, the result must be exactly `entry`. Do not pass `deleter_entry` to
-    // `entry_of` in that case, because `entry_of` would return it instead if it had the same
-    // intentions.
+    // If no intention was removed, this function must return exactly `entry`, or replication would
+    // see a change where there is none. `entry_of` builds the result, and reuses the entry in the
+    // field `source` if that entry has the right intentions. Its bytes could differ from those of
+    // `entry`, so leave `source` empty unless something has changed.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),

@@ -98,9 +98,10 @@ impl ReadRequest {
         // Holding the lease is not enough. If this leader's disk is slow, followers may already
         // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // The leader's version of Tribune may be too old to decode this query, so answer it here.
-        // Also do not ask the leader if the caller's ACL token is unknown here, because that
-        // request would contain the query too.
+        // The leader may run a version of Tribune that is too old to decode this query, so answer
+        // from this server's own state. A follower normally also forwards a query to the leader if
+        // it does not know the caller's ACL token, in case the token is new. `skips_token_recheck`
+        // turns that off for the same reason.
         if needs_disabled_feature(&self.query, &view) && role.caught_up {
             self.skips_token_recheck = true;
             return self.try_answer(server, &view);
@@ -218,9 +219,11 @@ impl ReadRequest {
             && let Ok(permissions) =
                 authorize(server, &server.view(), &self.read.caller, &self.query)
         {
-            // Do not update `seen_at`, the log position of the last local state that this read has
-            // examined, because the answer came from the leader. Before the query starts to wait,
-            // `park` will then check for a new answer if the local state is past that position.
+            // The leader has answered this forwarded blocking query with nothing new, so the query
+            // will wait on this server. Leave `seen_at` unchanged: it is the log position of the
+            // last local state that the query has examined. `park` examines the local state only if
+            // it is past `seen_at`, so advancing `seen_at` here could hide a change that has just
+            // arrived.
             self.permissions = permissions;
             return ReadStep::Park;
         }
@@ -408,10 +411,12 @@ fn needs_disabled_feature(query: &Query, view: &View) -> bool {
             what: Catalog::Ingress(_),
             ..
         }) => {
-            // A `level` (the cluster's data format) below `LEVEL_MESH` normally means that the
-            // leader may be too old for these queries. But a cluster without a CA root is still
-            // being formed, and has simply not raised its level yet. Return false in that case,
-            // because answering `Query::Trust` without the leader could miss the first root.
+            // Queries about the service mesh count as disabled until the cluster has enabled the
+            // data format `LEVEL_MESH`. A server answers a disabled query from its own state,
+            // because the leader may be too old to decode it. Make an exception for a new cluster,
+            // which has no CA root yet and has simply not enabled the format so far. There, a
+            // server that did not ask the leader could miss the first root in its answer to
+            // `Query::Trust`.
             let is_being_formed = view.connect().active().is_none();
             view.system().level < LEVEL_MESH && !is_being_formed
         }

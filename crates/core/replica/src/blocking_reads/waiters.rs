@@ -237,9 +237,10 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`]. It
-    /// records that the index of the data that each query depends on is up to date again. That
-    /// index can then be used to skip new changes for which no query is waiting.
+    /// Call this after waking the queries for the changes from [`Waiters::take_unannounced`]. Those
+    /// changes can alter which data a query waits for, so until this call, each new change is
+    /// queued in case it concerns a query. Afterwards, a change for which no query waits can be
+    /// skipped again.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }

@@ -92,9 +92,10 @@ impl Claim {
             // may already be using this cluster. `Held` is the highest priority, and keeps other
             // Tribune clusters from taking them over.
             _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            // No migration from Consul has begun (`mode` is `None`), and this server does not
-            // advertise itself to Consul's agents. Nothing suggests that this cluster is meant to
-            // serve those agents, so do not raise its priority for serving them.
+            // If several Tribune clusters share a gossip pool, the one with the highest `Claim`
+            // serves Consul's agents. Nothing suggests that this cluster is meant to serve them: no
+            // migration from Consul has set a `mode`, and this server does not advertise itself to
+            // them. So it earns only the lowest claim.
             None if !serving.is_offered => Claim::None,
             // This cluster is able to serve Consul's agents, but there is no sign that any of them
             // uses it yet. A cluster in the mode `Standby` counts as able too, because it still

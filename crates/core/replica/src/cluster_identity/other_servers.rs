@@ -156,10 +156,10 @@ fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     Some((cluster_id_of(member)?, tag.claim))
 }
 
-/// True if this cluster must let a rival Tribune cluster serve Consul's agents. The arguments are
-/// the two clusters' priorities for serving them, and the caller has already ranked the rival
-/// first. If the priorities are equal, this cluster yields only if it is ready to serve the agents
-/// or already does, since otherwise the two do not compete.
+/// True if this cluster must let a rival Tribune cluster serve Consul's agents. The rival has the
+/// strongest claim to those agents, or has won a tie-break between equal claims. After a tie-break,
+/// this cluster must yield only if its claim is `Ready` or `Held`, because with a weaker claim
+/// neither cluster is trying to serve the agents.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     let wants_to_serve = matches!(own_claim, Claim::Ready(_) | Claim::Held(_));
     strongest_claim > own_claim || wants_to_serve

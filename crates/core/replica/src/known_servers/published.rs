@@ -104,9 +104,9 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // Return the names of the cluster's members for logging only if they have changed since the
-        // previous call. The early return above misses one case in which they have not: a server
-        // has joined, but its name is not in the replicated state yet.
+        // Return the members' names for logging only if they differ from those of the previous
+        // call. They can be equal even though the membership has changed, because a server that has
+        // just joined may not have its name in the replicated state yet.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
         must_report.then_some(names)

@@ -363,8 +363,8 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
             let now = replica.clock.now();
             let needs_another_report = !state.pushes.keep(now, replica.log.view(), report);
             if needs_another_report {
-                // Despite its name, `NotFound` is not an error here. It asks the agent to send its
-                // sync status again soon. `Pushes::keep` lists the reasons for that.
+                // Despite its name, `NotFound` is not an error here. It asks the agent to repeat
+                // this report soon, for example because the leader had no room to store it.
                 SignalOutcome::NotFound
             } else {
                 SignalOutcome::Done

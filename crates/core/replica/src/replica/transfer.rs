@@ -215,10 +215,11 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
     transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
-    // A leader that cannot write to its disk needs a successor with a fast disk. So at every tick,
-    // it tries to append a no-op entry and time how long the followers take to store it. On a disk
-    // that is only almost full, these entries would use up the remaining space, so `refresh_delays`
-    // below appends them less often.
+    // A leader that cannot write to its disk needs a successor with a fast disk. To find one, it
+    // proposes a no-op entry and times how long the followers take to store it, which they can do
+    // before the leader has stored it. A leader whose disk is only almost full needs a successor
+    // too, but each entry uses up some of its remaining space. So for that case, `refresh_delays`
+    // below measures less often.
     if space.is_blocked() {
         probe_disks(replica);
     }

@@ -54,8 +54,9 @@ pub enum Signal {
     /// Returns how and when the current leader was elected.
     Election,
     /// Stores one node's report of which version of the KV keys it has synced to local files. The
-    /// reply `SignalOutcome::NotFound` is not an error. It means that the leader wants another
-    /// report soon, for example to see that the node is still alive during a staged rollout.
+    /// leader replies `SignalOutcome::Done`, unless it wants another report soon, for example to
+    /// see that the node is still alive during a staged rollout. It then replies
+    /// `SignalOutcome::NotFound`, a variant that is merely reused here and signals no error.
     Report(Box<NodeReport>),
     /// Reads one page of the reports that `Report` has stored, in which nodes state which version
     /// of the keys under `prefix` they have synced. The page starts after the node `after`.

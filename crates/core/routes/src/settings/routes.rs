@@ -368,10 +368,10 @@ impl RouteReader<'_> {
         if may_inherit && inherited.subset != Subset::All {
             return inherited.subset.clone();
         }
-        // The load balancer's top-level `tags` and `filter` select this backend's instances if the
-        // top-level `service` is the backend's service, or `*`. An empty `service` means that only
-        // the route's `split` blocks name services, and this function is called for each of them
-        // separately.
+        // Fall back to the load balancer's top-level `tags` and `filter`, if its top-level setting
+        // `service` names this backend's service or is `*`. Skip this if the argument `service` is
+        // empty. The route then names its services only in `split` blocks, and each block gets its
+        // own call of this function.
         let is_for_all_services = self.fallback.service == "*";
         let matches_fallback = self.fallback.service == service || is_for_all_services;
         if !service.is_empty() && matches_fallback {

@@ -47,8 +47,9 @@ impl CompiledRule {
 
 /// A name or prefix that may need a rule in a minimal policy.
 struct Scope<'a> {
-    /// The resource type and the name or prefix for which the minimal policy may need a rule. The
-    /// field `access` of this `Rule` is ignored.
+    /// A resource type, with a name or prefix. `narrowed_to` builds a policy that allows only what
+    /// a token has used, and decides for each `pattern` whether that policy needs a rule for it.
+    /// The field `access` of this `Rule` is ignored.
     pattern: &'a Rule,
     /// The permissions that a token has used on exactly this name or prefix.
     uses: Vec<&'a Rule>,
@@ -173,9 +174,10 @@ impl Authorizer {
         rules
     }
 
-    /// `uses` lists the accesses that a token has made in the past. Returns the highest of them
-    /// that the current policies allow on the name or prefix of `pattern`, or `Deny` if they allow
-    /// none. The accesses are read, list and write, in rising order.
+    /// Chooses the access to grant on one name or prefix, given by `pattern`, in a policy that
+    /// allows only what a token has used. `uses` lists the token's past accesses there. Returns the
+    /// highest of them that the current policies still allow, or `Deny` if they allow none. The
+    /// accesses are read, list and write, in rising order.
     ///
     /// For a prefix, only the rule that matches the prefix itself is checked. So `app/` can be
     /// allowed even though another rule denies `app/secret`.

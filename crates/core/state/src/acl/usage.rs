@@ -150,9 +150,9 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     }
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
-        // Cut the resource name after its last slash, so that accesses to `a/b/c` and `a/b/d` are
-        // counted together under `a/b/`. A `step` of 1 means that the token has used many different
-        // names. With a `step` of 0, only a name that is too long to store gets here.
+        // The resource name is too long to store, or the token has used too many different names to
+        // count each separately. Cut the name after its last slash, so that accesses to `a/b/c` and
+        // `a/b/d` are counted together under `a/b/`.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
         // The token has used so many different resource names that more of them must share a usage
         // counter to save memory. Cut the name after its first slash: `a/b/c` becomes `a/`.

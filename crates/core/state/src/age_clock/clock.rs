@@ -116,10 +116,11 @@ impl AgeClock {
 
         let needs_mark = self.marks.last().is_none_or(|last_mark| {
             let has_unmarked_entries = last_mark.through < previous_entry.through;
-            // A mark records the time of a log entry, and the new mark would be for the previous
-            // entry. Still measure the interval up to the current entry, so that the last entry
-            // before an idle period gets its own mark. Otherwise it would share a later mark and
-            // seem younger, and the data that it wrote would expire late.
+            // To tell the age of data, this clock keeps marks, each of which records when a log
+            // entry was written. Add a mark for the previous entry if the last mark is old enough
+            // by now. That includes the pause before the current entry, so that the last entry
+            // before an idle period gets its own mark. Otherwise it would be dated by a later mark
+            // and seem younger, and the data that it wrote would expire late.
             let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
             has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
@@ -157,10 +158,11 @@ impl AgeClock {
 fn thin_out(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        // Each mark gives the time of the log entries since the previous mark. If the last mark in
-        // `kept` is dropped to save memory, its entries get the later time of `mark`. The error is
-        // at most the time from `second_last` to `mark`. Accept that error if it is small compared
-        // with the age of those entries.
+        // A mark is a timestamp that dates all log entries since the previous mark, and so gives
+        // the age of the data that they wrote. If the last mark in `kept` is dropped to save
+        // memory, its entries get the later timestamp of `mark`. They then seem too young by at
+        // most the time from `second_last` to `mark`. Accept that error if it is small compared
+        // with their age.
         if let [.., second_last, _last] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
             let age_ms = now_ms.saturating_sub(mark.at_ms);

@@ -299,9 +299,9 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     sections.into_iter().flatten()
 }
 
-/// Returns the size of a backup, as the sum of [`Row::bytes`] over the rows that `is_saved` selects
-/// for it. `is_saved` must select all keys, instances and checks. Their tables keep track of their
-/// total size, so they are counted without asking `is_saved`.
+/// Returns the size of a backup, as the sum of [`Row::bytes`] over its rows. Keys, instances and
+/// checks are always counted, because their tables keep running totals of their size. Any other row
+/// is counted only if `is_saved` returns true for it.
 pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
     // Adding up the sizes of millions of keys, instances and checks would take seconds, so their
     // tables keep running totals. Only the remaining rows have to be measured one by one. To visit

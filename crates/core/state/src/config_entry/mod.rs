@@ -102,10 +102,11 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
-        // A configuration entry records the virtual IP addresses of the services that it names.
-        // Older versions of Tribune could wrongly free the address of a non-ASCII name on some
-        // servers, and there `insert` may have assigned a new one. All servers must report the same
-        // changes, so each reports every entry with such a name as changed.
+        // Older versions of Tribune could wrongly free the virtual IP address of a service with a
+        // non-ASCII name, on some servers only. On those servers, `insert` may just have stored a
+        // new address in this entry. Marking an entry as changed advances the table's index, which
+        // must stay the same on all servers. So every server marks each entry that has a non-ASCII
+        // name, whether or not its own copy has changed.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());

@@ -87,10 +87,11 @@ impl Failures {
         }
 
         let mut until = at.now + self.time_to_next_error(observation, since_last_error);
-        // The proxies of both services may report the same failed call. The second report leaves
-        // the count of consecutive errors (`streak`) unchanged, but makes `since_last_error` tiny.
-        // `until` is computed from that time, so keep the later end, or the outage could end too
-        // early.
+        // `until` is the time at which calls stop counting as failing. If calls are rare, it
+        // depends on the gap between the last two errors. But the proxies of both services may
+        // report the same failed call, which looks like a tiny gap and would bring `until` forward.
+        // So if this report has added no error to the streak, do not let it shorten the current
+        // outage.
         let is_repeated_report = self.streak.errors() == streak_errors_before;
         if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);

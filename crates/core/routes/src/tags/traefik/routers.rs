@@ -98,10 +98,10 @@ fn guard_routes(
             continue;
         }
 
-        // `route` is dropped, because `guards` holds at most one route per transport. The route in
-        // `guards` answers 503, so that requests cannot bypass middlewares that may restrict
-        // access. It must do that job for `route` too, so extend it to all listeners if their
-        // listeners differ.
+        // `route` cannot be served, but its middlewares may restrict access, so its requests must
+        // not fall through to an unprotected route. `guards` holds at most one route per transport,
+        // which answers such requests with 503. Drop `route` and let that guard stand in for it. If
+        // the two have different listeners, extend the guard to all listeners.
         if let Some(guard) = guards.get_mut(&route.transport)
             && guard.listeners != route.listeners
         {
@@ -219,8 +219,13 @@ fn read_matching(
 /// matcher is assumed to match, so `condition` may match too many requests, and the route must not
 /// forward any.
 ///
-/// Returns `None` unless `condition` matches every request. In that case, returns `Some(problem)`
-/// if the router has middlewares, and otherwise an error, which drops the router.
+/// Returns `Some(problem)` if the route matches every request and must be narrowed later, so that
+/// it does not block other services. Returns `None` if the route can be used as it is.
+///
+/// # Errors
+/// Fails, which drops the router, if the route would match every request and has no middlewares. A
+/// router with middlewares is kept, because dropping it could let requests bypass an access
+/// restriction.
 fn close_for_unknown_matcher(
     problem: Problem,
     condition: &Condition,
@@ -228,9 +233,11 @@ fn close_for_unknown_matcher(
     parts: &mut Vec<Part>,
 ) -> Result<Option<Problem>, Problem> {
     let matches_everything = *condition == Condition::ALWAYS;
-    // A route that answers 503 to every request would block all services, so drop the router. But
-    // keep a router with middlewares, because they may restrict access. `guard_routes` later
-    // narrows it to the requests of this instance's other routes.
+    // Tribune cannot evaluate this router's rule, so its route will answer 503. If the route
+    // matches every request, it would block all services, so drop the router. But middlewares may
+    // restrict access, and dropping a router that has some could expose the instance through its
+    // other routes. Keep such a router: `guard_routes` later narrows it to the requests that those
+    // routes match, so that it does not block everything.
     if matches_everything && !options.has("middlewares") {
         return Err(problem);
     }
