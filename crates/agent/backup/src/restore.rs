@@ -48,9 +48,8 @@ const OLDER_SERVER: &str = "a server runs an older version, which cannot restore
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
-    /// True if the archive contains rows that only a management token may save: ACL rows, or the
-    /// mesh's CA. Such an archive is restored only if all servers run a version of Tribune that
-    /// supports ACLs.
+    /// True if the archive contains ACL rows or the mesh's CA. The restore then first checks that
+    /// all servers run a version of Tribune that supports ACLs.
     needs_acl_support: bool,
     /// True if the archive contains rows that record the progress of replication between
     /// datacenters.

@@ -223,9 +223,9 @@ impl FrontDoor {
             && old.listeners == new.listeners
             // The files that the `acme` settings name may have changed since they were read.
             && self.acme.is_current(has_acme_block);
-        // `start_certificate_work` also restarts the task that reports broken routes. Skipping the
-        // call is safe even if the routes have changed, because that task inspects the running load
-        // balancer afresh at each check.
+        // `start_certificate_work` restarts the certificate tasks, and also the task that reports
+        // broken routes. If only the routes have changed, none of these tasks needs a restart,
+        // because the reporting task reads the current routes at each check.
         let restart_result = if is_tls_unchanged {
             Ok(())
         } else {

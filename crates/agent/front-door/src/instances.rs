@@ -68,8 +68,6 @@ impl InstanceSink for Instances {
     }
 
     fn hide(&self) -> bool {
-        // `Instances::hide` returns how long to pause before the next catalog query, or `None` if
-        // the service need not be watched anymore. Only that distinction matters here.
         let pause = Instances::hide(self);
         pause.is_some()
     }

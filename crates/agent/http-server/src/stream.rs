@@ -157,10 +157,11 @@ impl<S> ClientStream<S> {
             .get_or_insert_with(|| Box::pin(sleep(time_max)));
         ready!(timer.as_mut().poll(context));
 
-        // The half-close timer has expired. But if a write is blocked, the response is ready and
-        // the client is just reading it slowly, so keep the connection open. The next successful
-        // write resets the timer and wakes this task, and `poll_overdue` limits how long a write
-        // may block.
+        // The client has closed its sending side, and the time allowed for the response has run
+        // out. Returning `Ready` would now make hyper drop the request. But if a write is blocked,
+        // the client is just reading the response slowly, so keep the connection open. The next
+        // successful write resets the timer and wakes this task, and `poll_overdue` limits how long
+        // a write may block.
         if self.stall.is_some() {
             Poll::Pending
         } else {

@@ -366,9 +366,10 @@ async fn note_other_servers(
     // `preferred` names the servers of a Tribune cluster to which this one yields.
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let needs_tag = match mode {
-        // The gossip tag `MET_SERVERS` tells the leader of a new cluster that another cluster is in
-        // the pool. The leader then decides whether to reject writes, and stores the result as the
-        // mode. Once there is a mode, the tag can be removed.
+        // A new cluster that meets another cluster in its gossip pool may be about to import that
+        // cluster's data, so it should not accept writes yet. The gossip tag `MET_SERVERS` tells
+        // the leader about the meeting. `mode` is the leader's stored decision on whether to accept
+        // writes, so once `mode` is set, the tag can be removed.
         Some(_) => false,
         None if is_new_cluster && sees_others => true,
         None => return Ok(()),

@@ -124,8 +124,10 @@ impl<'a> ClaimTracker<'a> {
         before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
     }
 
-    /// Saves `to_store` on disk if it has changed. Logs a warning if this server has just begun to
-    /// leave Consul's agents to another Tribune cluster.
+    /// If several Tribune clusters share a gossip pool, only one may act as the servers for
+    /// Consul's agents. `to_store` holds our cluster's claim to that role, and the id of the
+    /// cluster that has the role instead, if any. This saves `to_store` on disk if it has changed,
+    /// and logs a warning when our cluster begins to give way to another one.
     async fn store(&mut self, to_store: ClaimTag) {
         let has_just_yielded = to_store.awaited.is_some() && self.stored.awaited.is_none();
         if has_just_yielded {

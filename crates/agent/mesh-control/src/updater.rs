@@ -100,9 +100,9 @@ pub struct ProxyRequest {
     /// token, or for a sidecar inside the agent, the token of its registration. `None` if the proxy
     /// has sent a token of its own.
     ///
-    /// When the returned token changes, the agent closes the stream so that the proxy reconnects.
-    /// If the new token lacks `service:write`, reconnecting would fail, so the agent keeps the
-    /// stream open and treats the old token as revoked.
+    /// The agent calls this regularly to notice when that token is replaced. If the new token has
+    /// `service:write`, the agent closes the proxy's stream of updates, so that the proxy
+    /// reconnects with the new token.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is already running with a configuration from an earlier connection to the
     /// agent. Such a proxy may be handling traffic, so the agent tries to keep its intentions up to
@@ -171,9 +171,10 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // The agent's list of proxies gets only a short summary of the settings that the proxy has
-    // sent. The summary has port 0, because the agent reserves the port of each listed proxy.
-    // Otherwise a malicious proxy could use up the agent's memory or ports.
+    // The proxy has sent its own settings, so they cannot be trusted. The agent's list of proxies
+    // gets only a short summary of them, so that a malicious proxy cannot fill the agent's memory.
+    // The summary has port 0, because the agent does not assign a listed port to new sidecars. With
+    // real ports, a malicious proxy could block all the ports that are meant for sidecars.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let summary = Registration {
         id: id.clone(),
@@ -325,10 +326,9 @@ enum TokenCheck {
     /// service. The agent closes the connection, so that the proxy is authorized afresh.
     Reconnect,
     /// The ACL token or the proxy's service has changed, and the current token lacks
-    /// `service:write` or cannot be checked. The agent keeps the connection open, because it would
-    /// refuse a new one, and the proxy would miss changes of intentions. It treats the token of
-    /// this connection as revoked, and sends only the intentions that the proxy needs for its
-    /// current traffic.
+    /// `service:write` or cannot be checked. The proxy loses its right to a full configuration, but
+    /// may still carry traffic, to which changes of intentions must apply. The proxy could not
+    /// reconnect, so the agent keeps the connection open, and sends only those intentions.
     Withdraw,
 }
 
@@ -399,9 +399,9 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// Gives the updater all settings of a proxy that is configured by its command line. `admit`
-    /// built this driver from `summary`, the proxy's short entry in the agent's list of proxies,
-    /// which is not enough to compute a configuration.
+    /// Sets up this driver for a proxy that is configured by its command line. `proxy` holds the
+    /// full settings, from which the proxy's configuration is computed. `summary` is a short form
+    /// of them, which the driver uses whenever it updates the agent's list of proxies.
     fn describe(&mut self, proxy: Registration, summary: Registration) {
         let status = self.updater.status().clone();
         self.updater = ProxyUpdater::new(

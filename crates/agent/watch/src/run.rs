@@ -93,12 +93,9 @@ impl Runner {
         *self = Runner::new(self.plan.clone()).with_pause_max(self.pause_max);
     }
 
-    /// Makes [`Runner::next_answer`] read the current value next, and return it even if it has not
-    /// changed. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
+    /// Makes the next call of [`Runner::next_answer`] return the current value without waiting for
+    /// a change. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
     /// request.
-    ///
-    /// This resets only the index. An `agent_service` watch that is read with `next` blocks on a
-    /// content hash instead, so it still waits for a change.
     pub fn forget_answer(&mut self) {
         self.index = NO_INDEX;
     }

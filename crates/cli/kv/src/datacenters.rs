@@ -251,9 +251,8 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     }
     let content = |pair: &'a KvPair| (&pair.value, pair.flags);
     for KeyInBoth { copied, original } in by_key.into_values() {
-        // Locks are not replicated, so skip a key that is locked in the source datacenter. A lock
-        // in the replicating datacenter counts only if the source lacks the key. Otherwise the
-        // replicated value may be outdated, and must be compared.
+        // Locks are not replicated, so a key that is locked in the source datacenter is not
+        // compared. Neither is a locked key that exists only in the replicating datacenter.
         let is_lock = original
             .or(copied)
             .is_some_and(|pair| !pair.session.is_empty());

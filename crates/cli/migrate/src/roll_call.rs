@@ -57,8 +57,10 @@ impl Replies {
     fn attempts_max(self) -> usize {
         match self {
             Replies::WithKeys(_) => ATTEMPTS_MAX,
-            // If members answer the keyring query with errors, gossip is usually not encrypted.
-            // Older versions of Tribune then do not relay the query, so more attempts are needed.
+            // Members usually answer a keyring query with errors because gossip is not encrypted.
+            // Such a reply still proves that the member reaches the server. But without encryption,
+            // members that run older versions of Tribune do not pass the query on to other members.
+            // So the query must be repeated more often to reach them all.
             Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
         }
     }

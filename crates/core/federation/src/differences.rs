@@ -143,9 +143,9 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
         .streams()
         .get(scope)
         .is_some_and(|stream| stream.is_foreign);
-    // Older versions of Tribune keep no history of replicated writes, which may be why the new
-    // primary looks like an unrelated cluster to us. If we do have such a history, that explanation
-    // does not apply.
+    // This datacenter recognizes the new primary by its stored history of replicated writes. If it
+    // has no history, it may have run an older version of Tribune, which keeps none, and the
+    // primary may only seem to be an unrelated cluster.
     let lacks_history = !copies.has_learned(scope);
     was_primary && is_source_foreign && lacks_history && has_same_anonymous_token(view)
 }

@@ -627,10 +627,11 @@ impl Follower {
         if source_status.has_revoked(id) {
             return true;
         }
-        // The primary rejects our replication token. If the primary has seen the write that created
-        // the token, it must have revoked the token since. We cannot check that if an older version
-        // of Tribune replicated the token to us, because those versions do not record the write.
-        // Assume a revocation then, which is safer than keeping a revoked token valid.
+        // The primary rejects our replication token. Either it has revoked the token, or it has
+        // lost the token by restoring a snapshot from before the token's creation. To tell which,
+        // we need a record of the write that created the token. Older versions of Tribune
+        // replicated tokens without that record. For such a token, assume a revocation, so that we
+        // delete the token here too. That is safer than keeping a revoked token valid.
         let was_copied_without_lineage =
             !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {

@@ -53,9 +53,10 @@ pub enum RemainingTokens {
 /// tokens when an auth method is deleted.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    // Global tokens belong to the primary datacenter. So they can outlive their auth method only if
-    // the method is deleted in a secondary, whose tokens are read-only replicas. `guarded` returns
-    // `None` if our tokens are not such replicas.
+    // A secondary datacenter has its own auth methods, but the global tokens that they issue belong
+    // to the primary. Deleting a method here therefore does not delete its tokens there. There is
+    // nothing to report unless this datacenter holds read-only replicas of the primary's tokens,
+    // which `guarded` checks.
     let acl_replication = copies.guarded(&CopyScope::Access)?;
     let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)

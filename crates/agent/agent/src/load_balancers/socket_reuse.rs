@@ -88,9 +88,10 @@ fn listeners<'a>(configs: impl Iterator<Item = &'a BalancerConfig>) -> Vec<Liste
 /// with the lowest rank is chosen first. The fields are compared from the first to the last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// True if the new listener has a fixed port and belongs to a load balancer that the agent can
-    /// run without. Only one listener can have a fixed port, so this one is paired last, and leaves
-    /// the open socket to any required balancer that wants it.
+    /// True if the new listener has a fixed port and belongs to an optional load balancer, one that
+    /// the agent can run without. If a required balancer is configured with the same address, only
+    /// one of the two can listen there. Ranking the optional one last lets the required one reuse
+    /// the socket that is already open on that address.
     must_give_way: bool,
     has_other_kind: bool,
     has_other_name: bool,

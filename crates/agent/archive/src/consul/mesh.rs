@@ -123,10 +123,11 @@ impl ConfigRecord {
         // An export from Tribune adds the root's key and certificate to the CA settings, and lists
         // them in `added_by_tribune`. Remove them, because the operator did not set them.
         settings.retain(|name, _| !self.added_by_tribune.contains(name));
-        // The list `added_by_tribune` is lost if Consul has restored the exported archive and saved
-        // a new one. For that case, the export also stores the root's id in the setting
-        // `EXPORTED_ROOT`, which Consul keeps. If that id is the active root's, remove the key and
-        // certificate here.
+        // An export from Tribune adds the root's private key and certificate to the CA settings.
+        // They must be removed again, or the API would show them as the operator's settings. If
+        // Consul has restored the export and saved a new archive, `added_by_tribune` is empty,
+        // because Consul drops that field. So the export also marks its additions with the setting
+        // `EXPORTED_ROOT`, which holds the root's id and which Consul keeps.
         let exported_root = settings.shift_remove(EXPORTED_ROOT);
         if exported_root.is_some_and(|id| id == active_root.id) {
             settings.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));

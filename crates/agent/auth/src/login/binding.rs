@@ -109,9 +109,10 @@ impl Claims {
 
     /// Returns true if these claims match a binding rule's selector, such as `value.team == "ops"`.
     ///
-    /// If the selector uses a claim that the user may have, but that the identity provider has not
-    /// sent, the result is false. A claim that the user is known to lack reads as empty. Otherwise
-    /// it would wrongly satisfy `value.team != ""`.
+    /// A claim that is missing from the login normally reads as empty, so that a user without a
+    /// team does not match `value.team != ""`. But the login's claims may be incomplete, for
+    /// example because the OIDC userinfo request has failed. The user may then have a missing claim
+    /// after all, so a selector that uses that claim does not match.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {

@@ -96,8 +96,9 @@ fn comparator(key: &str) -> Result<Comparator, AddressError> {
                 .has_default_route
                 .cmp(&a.interface.has_default_route)
         },
-        // Within one IP family, private addresses come first. For addresses of different families,
-        // `a` comes first if it is private, and otherwise the two count as equal.
+        // Within one IP family, private addresses come first. Across families, only `a` is
+        // examined: it comes first if it is private, and otherwise the two count as equal. This
+        // asymmetry matches go-sockaddr, the Go library whose templates this module implements.
         "private" => |a, b| {
             let is_b_private = is_private(b) && is_same_family(a, b);
             is_b_private.cmp(&is_private(a))

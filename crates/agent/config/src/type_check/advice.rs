@@ -114,9 +114,9 @@ fn average_word_difference(unknown_words: &[&str], key_words: &[&str]) -> usize 
     const EXTRA_WEIGHT: usize = 2;
     let extra = sum_of_closest_matches(unknown_words, key_words);
     let missing = sum_of_closest_matches(key_words, unknown_words);
-    // `extra` is a sum over `unknown_words`, and `missing` a sum over `key_words`. To get their
-    // weighted average per word, count each of `unknown_words` `EXTRA_WEIGHT` times in the divisor
-    // too.
+    // `extra` adds up one difference score for each word of the unknown name, and `missing` one for
+    // each word of the known key. The scores in `extra` count `EXTRA_WEIGHT` times, so their words
+    // must count as often in the divisor of the average.
     let total_weight = (EXTRA_WEIGHT * unknown_words.len() + key_words.len()).max(1);
     (EXTRA_WEIGHT * extra + missing) / total_weight
 }

@@ -61,9 +61,12 @@ impl<'a> Moves<'a> {
             changes.respelled.values().map(String::as_str).collect();
         let mut moves = SortedSet::new();
         for path in &changes.deleted {
-            // A file is deleted by moving it into a hidden directory. Skip that if another move
-            // already takes the file away. This happens if the file or a directory above it is in
-            // `old_spellings`, or if a new file replaces a directory above it.
+            // A file is deleted by moving it into a hidden directory. It needs no move of its own
+            // in two cases:
+            // - The file or a directory above it is replaced by a name that the file system treats
+            //   as the same, such as `DB` by `db`. The old names are in `old_spellings`, and are
+            //   moved away by `early_deletes` below.
+            // - A new file replaces a directory above it, which moves that whole directory away.
             let goes_with_old_spelling = paths(path).any(|path| old_spellings.contains(path));
             if goes_with_old_spelling {
                 continue;

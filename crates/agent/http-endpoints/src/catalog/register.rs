@@ -90,9 +90,10 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
             if !has_critical_check && !may_rename_node {
                 return None;
             }
-            // Renaming a node ends the sessions under its old name. Returning the new name still
-            // finds them, because `EndCause::Nodes` matches the node name in the write that ended a
-            // session, and not the session's own node.
+            // The audit log uses the returned name to find the sessions that this registration has
+            // ended. If the registration renames a node, those sessions belong to the old name. The
+            // new name is still the right one to return, because ended sessions are looked up by
+            // the node name in the write that ended them.
             &register.node.node
         }
         CatalogCommand::Deregister(deregister) => &deregister.node,

@@ -77,12 +77,10 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             .await
         {
             // `intact_count` is the number of the client's keys that nobody has overwritten so far.
-            // If that is all of them, a node that has read at `index` or later has the client's
-            // values. Otherwise a later read may have returned another writer's values, so only a
-            // read at exactly `index` counts.
-            //
-            // `goal` is the version that a node must have to count as up to date. The parameter
-            // `written` determines it even if the request also has `push`.
+            // Use it to set `goal`, the version of the keys that a node needs to be up to date. If
+            // all of the client's keys are intact, the version at `index` or any later one will do.
+            // Otherwise a later version may hold another writer's values, so the node needs exactly
+            // the version at `index`.
             Ok(intact_count) => {
                 let written = Written {
                     index,

@@ -121,10 +121,10 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Err(ClusterError::UnknownRequest) => None,
         // The default origin, with an empty cluster id, means "unknown for this read".
         Err(_) => Some(KeysOrigin::default()),
-        // `found` says which cluster the keys come from. But it was read separately from the keys,
-        // and the cluster could have been rebuilt in between. So `of` checks that both reads saw
-        // the same first key, created at the same index. If not, it returns the default value,
-        // which means that the cluster is unknown.
+        // `found` holds the cluster's id, and also the first key under the prefix. It was read
+        // separately from `stored_rows`, and the cluster could have been rebuilt between the two
+        // reads. So `found.of` checks that `stored_rows` begins with the same key, created at the
+        // same index. If not, it reports the cluster as unknown.
         Ok(found) => Some(found.of(&stored_rows)),
     };
     let last_applied_entry = stored.at;
@@ -206,8 +206,10 @@ async fn cluster_may_be_replaced(api: &Api, expected_id: &str, read: Read) {
             return;
         }
     }
-    // This function cannot detect a change of cluster, so it never completes. The caller's blocking
-    // query still ends when its data changes or its time is up.
+    // Returning would tell the caller that the agent may have moved to another cluster. We cannot
+    // know that here, because the client has sent no cluster id to compare with, or gossip has
+    // stopped. So wait forever, and let the caller's blocking query end on a change of its data or
+    // on its timeout.
     std::future::pending::<()>().await;
 }
 

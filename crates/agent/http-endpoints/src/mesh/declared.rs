@@ -26,9 +26,10 @@ use tribune_state::paged_lists::is_sidecar;
 /// built. It covers all clones of the pair, but not the two service names.
 pub(super) const PAIR_BYTES: usize = 512;
 
-/// The value of `PlanInputs::agent_memory_bytes` that limits a proxy's configuration to the
-/// standard 32 MiB. An agent with much memory allows more, so a proxy with a larger configuration
-/// may call services that this module does not find.
+/// The value of `PlanInputs::agent_memory_bytes` which says that the memory of a proxy's agent is
+/// unknown. This module builds each proxy's configuration to see which services the proxy calls.
+/// With this value, it leaves out the parts that do not fit into the default limit of 32 MiB. An
+/// agent with much memory has a higher limit, so some of its proxies' calls may be missed here.
 const AGENT_MEMORY_UNKNOWN: usize = 0;
 
 /// A calling service and the service that it calls.

@@ -68,12 +68,14 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         .with_services(&api, names, &options)
         .await?;
 
-    // During an outage, a client agent reads `declaring_catalog` and `neighbours` from its cache,
-    // so they may be older than `meta` claims. Report the longest time since contact with the
-    // leader, and lower `meta.index` to the index of an outdated read.
+    // `meta` holds the index and the age that the response will report. But `declaring_catalog` and
+    // `neighbours` come from separate catalog reads, which a client agent may answer from an
+    // outdated cache during an outage. Report the age and the index of such a read instead. With
+    // the newer index, the client's next blocking query would wait, although the client lacks the
+    // current data.
     //
-    // Recognise an outdated read by comparing it with `catalog_index`. `meta.index` also covers the
-    // configuration entries, so it can be higher than the index of a current read.
+    // A read is outdated if its index is below that of the whole catalog. Comparing with
+    // `meta.index` would be wrong, because changes to configuration entries raise that index too.
     let catalog_index = catalog_index_answer.shared().answer().index.0;
     for part in [&declaring_catalog, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);

@@ -217,8 +217,8 @@ async fn obstacles(
         return Ok(NO_OBSTACLES);
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
-    // A datacenter that could not even list its keys is failing, and blocks the key change. Return
-    // at once, so that the exception below, for a caller without `keyring:write`, does not apply.
+    // A datacenter that could not even list its keys blocks the key change, whatever permissions
+    // the caller has there.
     let is_failing = listed.report.is_err();
     if obstacles.is_empty() || is_failing {
         return Ok(obstacles);

@@ -114,9 +114,9 @@ impl KeyHistory<'_> {
     fn unseen_older_state(&self, restored_state: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
-            // The search below skips an index if the keys had values there that the user has
-            // already seen. If the diff cannot be read, assume that the values differ, so that we
-            // can still suggest an index for `kv undo -index`.
+            // `changes` is the diff of the keys between the indexes `from` and `to`. If it cannot
+            // be read, assume that the values differ, so that the user still gets a suggestion for
+            // `kv undo -index`.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let before_undo = state_before(undo_index);
@@ -228,11 +228,12 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
     notes
 }
 
-/// Returns true if a dropped version of a key could belong to the same rapid series of writes as
-/// the newest write. `newer_indexes` lists the key's later versions, newest first.
+/// Returns true if a version of a key could belong to a burst (a rapid series of writes) that ends
+/// with the write at `newest_index`. `newer_indexes` lists the writes to the same key that came
+/// after that version, newest first.
 ///
-/// The history drops the middle of such a series, and keeps the last `BURST_KEPT` writes. If the
-/// key has more later versions than that, the newest write came after the series.
+/// The history drops the middle of a burst, and keeps its last `BURST_KEPT` writes. So if more
+/// writes than that follow a dropped version, its burst ended before `newest_index`.
 fn is_in_last_burst(newer_indexes: &[u64], newest_index: Option<u64>) -> bool {
     let has_newest_write = newer_indexes.first().copied() == newest_index;
     has_newest_write && newer_indexes.len() <= BURST_KEPT

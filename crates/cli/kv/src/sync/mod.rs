@@ -90,9 +90,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             result = updates => result,
             _ = signals.next() => if is_once { Err(Failure::code(1)) } else { Ok(()) },
         };
-        // This process tells the agent how up to date its files are. Passing `true` would make the
-        // agent keep that status for a few more seconds, so that an error in it reaches the leader.
-        // That is never needed here: `result` is an error only with `-once`, which sends no status.
+        // `reporter.end` tells the agent to forget this process's sync status. With `has_failed`,
+        // the agent would first keep the status for a few seconds, so that the leader learns of the
+        // error. That is not needed here, because `result` is an error only with `-once`, which
+        // sends no status.
         let has_failed = false;
         reporter.end(has_failed).await;
         result

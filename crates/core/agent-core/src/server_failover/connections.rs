@@ -287,9 +287,10 @@ impl Connections {
             self.failed.insert(address);
         }
         self.next_dial_at = now;
-        // Reset `wants_other_server`, but not `leaderless_since`. If the lost server had no leader,
-        // the agent then gives the next server twice as long to find one. The whole cluster may
-        // lack a leader, and frequent switching would not help then.
+        // Leave `leaderless_since` as it is. If it is still set when the next server accepts a
+        // connection, `reset_search` doubles the time for which the agent stays with a server that
+        // has no leader. The whole cluster may lack a leader, and frequent switching would not help
+        // then.
         self.wants_other_server = false;
     }
 

@@ -373,10 +373,10 @@ impl<W> ServerRequests<W> {
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        // `attempts` counts the sends that may have taken effect. This server did not carry out the
-        // request, so subtract its attempt if another server is still working on the request.
-        // Otherwise this reply is the final answer, and `answered` itself discounts the attempt
-        // that is being answered.
+        // `attempts` counts how often the request was sent to a server that may have carried it
+        // out. When the final reply arrives, a count above 1 means that an error does not prove
+        // that the request had no effect. So if we go on waiting for another server, take the
+        // declined attempt out of the count.
         if request.sent_to.len() > 1 && request.sent_to.contains(&connection) {
             request.attempts -= 1;
         }

@@ -78,8 +78,9 @@ pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duratio
             id: *id,
             position: token.position,
             expires_ms: token.expires_ms,
-            // While a server keeps the token up to date, its stream has no age. Save `live_age`
-            // then, the time since that server's last message.
+            // `stream.age` says how outdated the token's cached permissions may be. It is `None`
+            // while a server is sending updates for them. In that case, save `live_age`, the time
+            // since that server's last message.
             age: token.stream.age(now).unwrap_or(live_age),
             topics,
         });
@@ -168,9 +169,9 @@ fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
 /// The data is skipped if it is older than `age_max`, or if none of the ACL tokens that were
 /// restored before it may read it.
 fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
-    // The cache key includes the data's scope: the cluster and the ACL permissions with which it
-    // was read. `SavedView` has no field for that, but every stream position from a server includes
-    // it, so the default is only a fallback.
+    // Data is cached by topic and scope. The scope is the cluster and the ACL permissions with
+    // which the data was read. It is part of the saved stream position, because servers include it
+    // in the positions that they send.
     let scope = saved.content.position.scope.unwrap_or_default();
     let stream = restored_stream(saved.age, downtime);
     let has_reader = cache

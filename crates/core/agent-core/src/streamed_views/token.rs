@@ -74,10 +74,10 @@ impl Token {
         let Some(changed_at) = view.changed_at else {
             return true;
         };
-        // The cached data has changed since the agent started. Only a hash of each token is saved
-        // on disk, so a token without its secret (`caller`) was restored from there, and was last
-        // verified before the start. It may have been revoked since, so it must not see the changed
-        // data.
+        // The cached data has changed since the agent started, so the token must have been verified
+        // at the time of that change. A token without its secret (`caller`) was restored from disk,
+        // and was last verified before the start. For other tokens, allow a gap of `LOSS_TIME_MAX`,
+        // because in an outage the token's updates may stop slightly earlier than the data's.
         let is_from_disk = self.caller.is_none();
         !is_from_disk && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }
