@@ -41,8 +41,9 @@ pub enum Reader {
     /// it wants a request's body, so hyper is kept from answering `Expect: 100-continue` itself.
     #[default]
     Proxy,
-    /// The agent's HTTP API, for which further characters such as `#` are percent-encoded. An
-    /// `Upgrade` header is ignored, because the API never switches protocols.
+    /// The agent's HTTP API. It accepts more characters in URLs than a proxy does, such as `#`, so
+    /// these are percent-encoded for hyper too. An `Upgrade` header is ignored, because the API
+    /// never switches protocols.
     Api,
 }
 
@@ -51,8 +52,11 @@ pub enum Reader {
 #[derive(Debug, Default)]
 pub struct RequestLines {
     reader: Reader,
-    /// True if the client has just sent `Expect: 100-continue`, and an empty `Expect` header must
-    /// be inserted after it. hyper looks only at the last one, and so sends no `100 Continue`.
+    /// True if an empty `Expect` header must be inserted, because the client has just sent `Expect:
+    /// 100-continue` to a proxy.
+    ///
+    /// hyper would answer `100 Continue` itself, but the backend should decide whether it wants the
+    /// body. The empty header prevents that answer, because hyper looks only at the last `Expect`.
     owes_empty_expect: bool,
     state: ParserState,
     /// The state that the parser enters at the end of the current request's headers. The default is
@@ -189,7 +193,8 @@ impl RequestLines {
                 self.inspect_header(line, is_truncated);
                 ParserState::Headers
             }
-            // A truncated chunk size is complete only if an extension (`;`) begins after it.
+            // The parser keeps only the start of a very long line. Unless that part includes the
+            // `;` that ends the chunk size, some digits may be missing, so the size is unknown.
             ParserState::ChunkSize if is_truncated && !line.contains(&b';') => ParserState::Unknown,
             ParserState::ChunkSize => state_after_chunk_size(line),
             ParserState::Trailers if line.is_empty() => ParserState::RequestLine,

@@ -192,7 +192,8 @@ pub struct Target {
     statistics: Arc<Statistics>,
 }
 
-/// The state of an instance's agent, according to the latest response from the catalog.
+/// Says whether an agent is running on an instance's node, according to the latest response from
+/// the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AgentState {
     /// The node has no agent, or its agent has failed.

@@ -7,7 +7,8 @@ pub use rustix::process::{
 };
 pub use rustix::termios::tcsetpgrp;
 
-/// File operations relative to an open directory. [`crate::files::mode`] creates a `Mode`.
+/// File operations relative to an open directory. Where one of them takes a `Mode`, use
+/// [`crate::files::mode`] to create it from permission bits.
 pub mod fs {
     pub use rustix::fs::{
         AtFlags, Dir, FileType, Mode, OFlags, linkat, mkdirat, open, openat, renameat, statat,

@@ -207,7 +207,7 @@ fn request_kind(call: &ServerCall) -> RequestKind {
         | ServerCall::Execute(_, Consistency::Stale)
         | ServerCall::ExecuteForDns(_, Consistency::Stale)
         | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
-        // These calls change something, and are not repeated. `Mode(Some(_))` sets the mode.
+        // These calls change something, so they are not sent again if the server's answer is lost.
         ServerCall::SendEvent { .. }
         | ServerCall::RemoveDatacenter(_)
         | ServerCall::ForceMode(_)
@@ -303,7 +303,8 @@ impl Cluster for ClientAgent {
             // tokens. This one need not be, because every server version that supports
             // `AgentWork::Call` also supports tokens.
             let work = agent_message::encode(&AgentWork::Call(caller, call));
-            // Like a write, a call may use the whole queue of pending requests.
+            // When too many requests to the servers are pending, the agent refuses reads before
+            // writes. A `ServerCall` gets the same priority as a write.
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
                 Reply::Called(outcome) => Ok(outcome.clone()),

@@ -99,8 +99,9 @@ impl Memory for AgentMemory {
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
             CachedDnsAnswer::View(found) => Some(Index(found.version)),
-            // The time of arrival serves as the answer's version. Its Raft index would not do,
-            // because a change of permissions can give a different answer at the same index.
+            // Callers compare this number to notice that the answer has changed, so use the time at
+            // which the answer arrived. Its Raft index would not do, because a change of
+            // permissions can give a different answer at the same index.
             CachedDnsAnswer::Followed(_, arrived_at) => {
                 arrived_at.as_nanos().try_into().ok().map(Index)
             }

@@ -77,7 +77,8 @@ impl fmt::Debug for Federation {
 /// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
-    /// Tells `agent` the current addresses of the remote servers.
+    /// Sends the current addresses of the remote datacenter's servers to the client in the field
+    /// `agent`. That client treats the remote datacenter as its own cluster, hence `OwnCluster`.
     servers: watch::Sender<OwnCluster>,
     used_at: Instant,
     _task: AbortOnDropHandle<()>,
@@ -294,7 +295,8 @@ impl DatacenterList {
         {
             Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.has_server_answered => Err(ClusterError::NoPathToDatacenter),
-            // The name is in conflict, or is missing from a list that may be outdated.
+            // Either several clusters claim the datacenter's name, or the datacenter is unknown and
+            // no server could be asked whether it exists. Report both as a temporary outage.
             Some(_) | None => Err(ClusterError::NoLeader),
         }
     }

@@ -167,8 +167,9 @@ impl Reader {
             .await?;
         let log_position = answer.answer().at;
         let batch = batch_of(answer)?;
-        // `context.heard` says when the server's last message arrived, and how old its data was.
-        // The current time would make the view look fresher than the server's own data.
+        // Mark the cached data as confirmed. The server's own data may lag behind the leader, so
+        // the agent's copy does not count as current as of now. `context.heard` says when the
+        // server's last message arrived, and how old the server's data was then.
         self.store.step(|state, context| {
             state
                 .cache
@@ -191,7 +192,7 @@ fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
 
 /// How the wait of a blocking query has ended.
 enum WaitEnd {
-    /// The agent waited at a server, and this is the result of that request.
+    /// The agent forwarded the blocking query to a server, and this is the result.
     ServerAnswered(RowsResult),
     /// The wait has produced no answer, so the current one must still be read. This happens after a
     /// timeout, when the agent is stopping, and when the agent has only watched its local copy of
@@ -210,7 +211,9 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Waits until the query's answer has an index above `index`, on a view or else at a server.
+    /// Waits until the query's answer has an index above `index`. If the agent has an up-to-date
+    /// local copy of the queried data, it watches that copy. Otherwise it forwards the blocking
+    /// query to a server.
     async fn await_change(&mut self, Wait { index, max }: Wait) -> WaitEnd {
         let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
@@ -266,13 +269,15 @@ impl Reading<'_> {
         // loop, so that a later step can go on waiting for a slow server.
         let mut request = pin!(reader.request(key, read, kind, NO_WAIT));
         let mut input = ReadInput::Start;
-        // The error for a read that needs a server. The initial value stands if none was asked.
+        // The error to return if only a server could have answered the read. It stays `NoLeader` if
+        // the agent does not even try a server.
         let mut server_error = NoLeader;
         let rows = loop {
             let step =
                 store.step(|state, context| self.core.step(&mut state.cache, context, input));
             input = match step {
-                // A view without an age is up to date.
+                // The agent's local copy of the data (`view`) is up to date. `None` means that
+                // there is no staleness to report.
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
@@ -374,7 +379,9 @@ impl Reading<'_> {
                 rows: rows.bytes.clone(),
                 confirmed,
                 permissions,
-                // Only an answer that was computed from a view has a version.
+                // This answer came from a server. `version` is only for answers that the agent
+                // computes from its local copy of the data, and says which version of the copy it
+                // used.
                 version: None,
             };
             store.lock().cache.answers.put(self.key.clone(), remembered);

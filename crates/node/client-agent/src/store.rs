@@ -39,7 +39,8 @@ const FILE: &str = "views.bin";
 /// handing to other agents.
 const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
-/// The memory for shared answers that were computed from views, including their encoded forms.
+/// The memory limit for the answers that the agent computes from its local copies of server data,
+/// and caches so that identical queries can reuse them. It includes their encoded forms.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 /// The agent caches the answers that it computes from its local copies of server data. A cached
 /// answer and its JSON are estimated to take this many times the memory of the rows in the local
@@ -48,9 +49,10 @@ const ENCODED_FACTOR: usize = 4;
 /// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
 
-/// How often the agent drops the views that nobody reads, and checks whether to save the others.
+/// How often the agent drops the local copies of server data that nobody reads, and checks whether
+/// to save the remaining copies to disk.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the agent saves its views to disk while they keep changing.
+/// How often the agent saves its local copies of server data to disk while they keep changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the agent saves its local copies of server data to disk even if they have not changed.
 /// The saved file records when each copy was last known to be current, so without these saves the
@@ -59,9 +61,11 @@ const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct ViewsConfig {
-    /// The directory in which the views are saved across restarts, or `None` to not save them.
+    /// The directory in which the agent saves its local copies of server data across restarts, or
+    /// `None` to not save them.
     pub data_dir: Option<PathBuf>,
-    /// A view answers no reads if it was last known to be current longer ago than this.
+    /// The agent stops answering reads from a local copy of server data once this much time has
+    /// passed since the copy was last known to be current.
     pub age_max: Duration,
     /// True if this agent stores services for other agents to use during a server outage. It then
     /// asks the servers to sign each list of instances, so that the other agents can verify it.
@@ -97,8 +101,8 @@ pub(super) struct StoreState {
     /// The tasks that stream changes from a server into the agent's cache. Removing an entry aborts
     /// its task.
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
-    /// Wakes the blocking queries that wait on a view. When the view changes, its sender is
-    /// dropped, which wakes all receivers.
+    /// Wakes the blocking queries that wait for the agent's local copy of some data to change. When
+    /// a copy changes, its sender is dropped, which wakes all receivers.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
     /// Answers from up-to-date views, each with its view's version. Identical queries reuse them to
     /// save CPU time. The fallback answers for an outage are kept separately, in `cache.answers`.
@@ -255,7 +259,8 @@ impl CacheStore {
                 // The remote datacenter has ACLs disabled.
                 return Ok(Permissions::All);
             };
-            // The remote server's default policy applies, and not this agent's.
+            // The request is for another datacenter, so use that datacenter's default ACL policy,
+            // which is part of `rules`, and not this agent's.
             return Ok(self.resolver.compile(caller, rules));
         }
         if !self.resolver.settings.is_enabled {
@@ -326,11 +331,12 @@ impl CacheStore {
         Ok(permissions)
     }
 
-    /// Periodically drops the views that nobody has used recently, and saves the rest to the cache
-    /// file.
+    /// Periodically drops the local copies of server data that nobody has used recently, and saves
+    /// the remaining copies to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        // The access revision rises when an ACL token gains or loses access to a view, and the data
-        // revision when a view's rows change.
+        // Two counters show what has changed since the cache was last saved to disk. The access
+        // revision rises when an ACL token gains or loses access to some cached data, and the data
+        // revision when the data itself changes.
         let (mut saved_access_revision, mut saved_data_revision) =
             self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
@@ -353,8 +359,8 @@ impl CacheStore {
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            // Save a change of access at once, or a restarted agent could load outdated
-            // permissions.
+            // If a token's access to cached data has changed, write the cache file at once.
+            // Otherwise a restarted agent could load outdated permissions.
             if access_revision != saved_access_revision || saved_at + interval <= now {
                 saved_access_revision = access_revision;
                 saved_data_revision = data_revision;
@@ -364,7 +370,8 @@ impl CacheStore {
         }
     }
 
-    /// Writes the views to the cache file. A failure is ignored, because the file is only a cache.
+    /// Writes the agent's local copies of server data to the cache file. A failure is ignored,
+    /// because the file is only a cache.
     pub async fn save(&self) {
         let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
             return;
@@ -376,8 +383,9 @@ impl CacheStore {
             heard: last_heard,
             ..
         } = self.link.context();
-        // A view that a server is streaming to was last known to be current when that server's last
-        // message arrived.
+        // The file records the age of each piece of cached data, so that a restarted agent can
+        // discard what is too old. For data that a server is keeping up to date, the age is derived
+        // from that server's last message.
         let saved = self
             .lock()
             .cache

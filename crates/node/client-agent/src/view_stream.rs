@@ -28,7 +28,8 @@ use crate::server_connection::ReceivedAnswer;
 
 /// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
-/// The pause, before jitter is added, if the server was too busy for the stream.
+/// How long the agent waits before it asks again for a stream of changes to its cached data, if the
+/// server was too busy to provide one. Jitter is added to this time.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs the stream `id`, on which a server sends changes to some of the agent's cached data.
@@ -46,7 +47,8 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
             Err(ClusterError::Overloaded | ClusterError::TooManyWait)
         );
         store.step(|StoreState { cache, .. }, context| {
-            // The data counts as stale from the time of the server's last message (`heard`).
+            // The stream has ended, so the cached data that it updated is getting stale. The age of
+            // that data is measured from the server's last message (`heard`).
             cache.views.lose(&id, context.heard);
             match result {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}

@@ -42,7 +42,8 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A future for the result of a request to the cluster.
 pub type PendingResult<'a, T> = Pending<'a, Result<T, ClusterError>>;
 
-/// The name of a table, cache or queue, the name of its group, and its bytes.
+/// The memory that one table, cache or queue uses: its name, its category (`tables`, `caches` or
+/// `queues`), and its size in bytes.
 pub type MemoryUse = (&'static str, &'static str, usize);
 
 /// The requests that an agent can make to its cluster, whether it is a server or a client agent.

@@ -21,20 +21,22 @@ use tribune_state::{Answer, Body};
 
 use crate::{ClusterError, Contact};
 
-/// An answer with the encodings made of it so far.
+/// The answer to a query, shared by many requests. It caches its serialised forms, such as JSON, so
+/// that each request does not have to encode it again.
 #[derive(Debug)]
 pub struct SharedAnswer {
     answer: CountedAnswer,
-    /// The encodings for the HTTP API, by form: the number of an output format, such as compact
-    /// JSON or gzipped JSON.
+    /// The answer as encoded for the HTTP API, with one slot for each output format, such as
+    /// compact JSON or gzipped JSON.
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
     /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
     /// it had heard from the leader. For an answer from the agent's possibly outdated cache, this
     /// says that no leader is known, and gives the age of the data.
     contact: Option<Contact>,
-    /// The encodings for protocols other than HTTP, by name. A lookup does not take the `encoder`
-    /// lock, so it does not wait while another encoding is made.
+    /// The answer as encoded for protocols other than HTTP, each under a name that the caller
+    /// chooses for the format. A lookup does not take the `encoder` lock, so it does not wait while
+    /// another encoding is made.
     named: RwLock<Vec<(Box<str>, Bytes)>>,
     /// Locked while a request encodes this answer, so that concurrent requests do not repeat the
     /// work.

@@ -35,7 +35,8 @@ const PREFILL_BYTES: usize = 4 << 10;
 /// A large file is synced after this many bytes of prefilling. The number is small because a sync
 /// of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
-/// Files up to this length are too small to need syncs while they are prefilled.
+/// A new file is first written to its full length with filler bytes. A file longer than this is
+/// synced at intervals meanwhile, so that one long sync cannot hold up the Raft log.
 const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
 /// Once somebody else has truncated a file, this becomes the length that the file is expected to
 /// have at least. No file is this long, so later checks keep reporting the file as damaged. That is
@@ -220,7 +221,8 @@ impl FileDisk {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
-        // Prefilling is slow, so add the file to the map and release the map's lock first.
+        // `prefill` writes the file to its full length, which is slow. So first add the file to the
+        // map of open files, and release the lock on that map.
         let file = Arc::new(file);
         let open = OpenFile {
             file: Arc::clone(&file),

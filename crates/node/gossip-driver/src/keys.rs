@@ -147,8 +147,9 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     if let Some(message) = &list.failure {
-        // A member that cannot list its keys would fail to change them too. Only the error for an
-        // empty keyring differs between listing and changing.
+        // A member that cannot list its keys would fail to change them too, so predict the same
+        // error. An empty keyring is the exception, because it has different error messages for
+        // listing and for changing.
         return match KeyError::decode(message) {
             Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
             _ => Some(message.clone()),
@@ -236,7 +237,8 @@ pub(super) async fn serve(
             failure: Some(error.to_string()),
             ..KeyAnswer::default()
         });
-        // Nobody waits until the pool has handled the answer.
+        // A `Request::Step` needs a channel on which the gossip task confirms that it has handled
+        // the step. No confirmation is needed here, so the receiver is dropped.
         let (handled, _) = oneshot::channel();
         let step = Request::Step(Input::AnswerKeys(asker, answer), handled);
         // Sending fails only if the pool has stopped, and then this task is about to end too.

@@ -296,8 +296,8 @@ impl Driver {
     /// denial or is normal at startup, when there may be no leader or token yet.
     fn propose(&mut self, command: Command) {
         let cluster = self.cluster.clone();
-        // The core remembers the write that it has just requested, so `caller_of_write` and
-        // `is_repeating_denied` both describe `command`.
+        // `self.core`, the state machine that has just requested this write, remembers the details.
+        // It knows which ACL token to use, and whether ACLs have denied the same write before.
         let caller = self.core.caller_of_write();
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();

@@ -233,7 +233,9 @@ impl Local {
         self.send(Message::Registrations).await.unwrap_or_default()
     }
 
-    /// The listeners that a service's proxy opens for its checks, or `None` while the agent stops.
+    /// Returns the paths and ports that the mesh proxy of `service` must open for that service's
+    /// health checks, because the service may be reachable only through its proxy. Returns `None`
+    /// while the agent stops.
     pub async fn exposed_paths(&self, service: &str) -> Option<Vec<ExposePath>> {
         self.send(|answer| Message::ExposedPaths(service.into(), answer))
             .await

@@ -181,8 +181,9 @@ impl CaSettings {
             };
             // `config` may have the key in several spellings. The last one counts, as in `parse`.
             let given = given_values(config).rfind(|(key, _)| is_same_field(name, key));
-            // Each datacenter has its own configuration files, so their values are not shared. The
-            // root lifetime is the exception, because all datacenters use the same roots.
+            // Leave out a value that comes from the servers' configuration files, because the other
+            // datacenters that receive these settings have their own files. The root lifetime is
+            // sent even then, because all datacenters use the same roots.
             let is_from_files = given.is_none();
             if is_from_files && !matches!(setting, Setting::RootTtl) {
                 continue;

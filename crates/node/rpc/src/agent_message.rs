@@ -34,8 +34,9 @@ pub struct Greeting {
     pub datacenter: String,
 }
 
-/// An extra message that is sent after the `Greeting` if a connection crosses datacenters. In that
-/// case, `Greeting::datacenter` names the destination datacenter.
+/// Tells a server whether to relay a connection to another datacenter, or to serve it as one that
+/// comes from another datacenter. Only connections between datacenters have this message. It
+/// follows the `Greeting`, whose `datacenter` then names the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Hop {
     /// A client agent asks its server to relay the connection to the server at this address.

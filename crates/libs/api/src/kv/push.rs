@@ -98,8 +98,7 @@ pub struct NodeKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysOrigin {
-    /// The id of the cluster that a node has read its KV keys from. It is empty if the id is
-    /// unknown, for example because the cluster may have been replaced during the read.
+    /// The id of the cluster that the KV keys were read from, or an empty string if it is unknown.
     pub cluster: String,
     /// The index of the cluster's last full restore or recovery, or 1 if there was none.
     pub start_index: u64,

@@ -30,8 +30,8 @@ pub struct Difference {
     pub state: String,
     /// The content of the row in this datacenter. `None` if the row does not exist here.
     pub copy_content: Option<String>,
-    /// The content of the differing row in the datacenter named by `source`. `None` if the row does
-    /// not exist there.
+    /// The content of the row in the datacenter that this one replicates from. `None` if the row
+    /// does not exist there.
     pub source_content: Option<String>,
 }
 

@@ -123,8 +123,9 @@ impl<'w> TypeRecorder<'w> {
         Some(fields)
     }
 
-    /// Returns a fake map with one entry for each of `fields`. When serde deserializes an entry's
-    /// value, the type that it asks for is stored in the field's `found` cell.
+    /// Returns a fake map from which serde can deserialize a struct with these `fields`. Its
+    /// purpose is to learn the type of each field: when serde asks the map for a field's value, the
+    /// requested type is stored in that field's `found` cell.
     fn dummy_values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
         MapDeserializer::new(fields.iter().map(move |OpenField { names, found }| {
             let name = names.first().copied().unwrap_or_default();

@@ -99,8 +99,8 @@ pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> 
 /// `;parameters`, decode `%2F`, merge slashes and resolve dots, and each does so in its own order.
 fn readings(path: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 6] = [
-        // Before decoding: a backend may simplify the path while its `%` escapes are still in
-        // place.
+        // A backend may simplify the path before it decodes the `%` escapes. This first step
+        // imitates that: it drops `;parameters`, merges slashes and resolves dots.
         |path| without_dots(&merged(&without_parameters(path))),
         // Decoding the `%` escapes can reveal a new `;`, `/` or `..`. So after decoding, drop
         // `;parameters`, merge slashes and resolve dots again. These are separate steps, because a
@@ -114,8 +114,8 @@ fn readings(path: &str) -> BTreeSet<String> {
         // `/a/b` in the second.
         merged,
     ];
-    // A backend may skip any of the steps, so keep each path both with and without the step
-    // applied.
+    // A backend may skip any of the transformations in `steps`. To cover each path that it could
+    // end up with, collect the results both with and without each transformation.
     let mut readings = BTreeSet::from([canonical(path)]);
     for step in steps {
         let derived: Vec<String> = readings.iter().map(|reading| step(reading)).collect();

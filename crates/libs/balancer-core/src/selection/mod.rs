@@ -89,7 +89,9 @@ pub struct Request<'a> {
 /// instance's statistics are carried over from here.
 struct PreviousTarget<'a> {
     target: &'a Target,
-    /// True if the instance was out of use because of its health checks.
+    /// True if, before the update of the instance list, this instance got no requests because of
+    /// its health checks. If it has recovered, its share of requests is ramped up again (slow
+    /// start).
     was_excluded: bool,
 }
 
@@ -140,8 +142,8 @@ impl Selection {
         self.follow_borrowed(&rows, departed_nodes, now)
     }
 
-    /// Works like [`Selection::follow`], but takes references to the rows of the catalog's
-    /// response.
+    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. This is
+    /// [`Selection::follow`] for callers that have only references to the rows.
     #[must_use]
     pub fn follow_borrowed(
         &self,
@@ -154,8 +156,10 @@ impl Selection {
         selection
     }
 
-    /// Records whether each instance in use has a running agent. If such an instance later
-    /// disappears from the catalog, its agent may only be restarting.
+    /// Records for each instance in use whether its node has a running agent.
+    ///
+    /// An agent that leaves the cluster for a restart removes its node from the catalog, although
+    /// the node's instances keep running. This record later helps to recognize that case.
     fn record_agent_states(&mut self, rows: &[&CheckServiceNode]) {
         let has_agent_by_instance: BTreeMap<(&str, &str), bool> = rows
             .iter()
@@ -254,8 +258,8 @@ impl Selection {
             .collect()
     }
 
-    /// Returns a selection with these instances, which are all taken to be usable. Unlike `follow`,
-    /// this looks at no health checks. Known instances keep their statistics.
+    /// Returns a new `Selection` that balances requests among `instances`, without looking at their
+    /// health checks. Instances that `self` already knows keep their statistics.
     #[must_use]
     pub fn update(&self, instances: Vec<Instance>, now: Duration) -> Selection {
         self.update_all(instances, Vec::new(), now)
@@ -440,8 +444,7 @@ impl Selection {
                 };
                 instances.push(target.status(open_max, now, reason));
             }
-            // The reported field `out` holds the reason, of whatever kind, why an instance gets no
-            // requests. It is empty for a usable instance.
+            // An instance is usable if its status has no reason (`out`) why it gets no requests.
             has_usable_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
         for (target, reason) in &self.excluded {
@@ -558,7 +561,9 @@ fn excluded_targets(
     let mut excluded = Vec::with_capacity(instances.len());
     for (instance, reason) in instances {
         let previous = previous_by_id.get(&*instance.id);
-        // An instance with a new address gets new statistics, which lack the time of its exclusion.
+        // The balancer reports how long an unhealthy instance has been getting no requests. It
+        // already knows when that began if the instance was unhealthy before this update too. But a
+        // change of address resets the instance's statistics, including that time.
         let has_exclusion_time = previous.is_some_and(|previous| {
             previous.was_excluded && previous.target.instance.address == instance.address
         });

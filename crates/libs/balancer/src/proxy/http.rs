@@ -160,8 +160,9 @@ impl Worker {
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
-        // `forward` fills in these two. It cannot return the request's observer, which is needed
-        // while `forward` is still running, and also if it fails.
+        // `forward` fills in these two variables. `exchange` receives an observer, which is told
+        // how the request progresses. It cannot be a return value, because it is needed while
+        // `forward` is still running, and also if `forward` fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
@@ -342,7 +343,8 @@ impl Worker {
                     () = revoked => {}
                 }
             }
-            // Until the tunnel has closed, it counts in the instance's load and keeps its observer.
+            // Hold these until the tunnel has closed: `open_request` counts the tunnel in the
+            // instance's load, and `exchange` is told about the tunnel's traffic.
             drop((open_request, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
@@ -394,7 +396,8 @@ struct WaitingClient<'a> {
 }
 
 impl WaitingClient<'_> {
-    /// Drops this guard without reporting a departure, because the client has its response.
+    /// Drops this guard once the client's response is ready. A plain drop would tell `exchange`
+    /// that the client has disconnected while it was waiting.
     fn end_as_answered(mut self) {
         self.is_answered = true;
     }

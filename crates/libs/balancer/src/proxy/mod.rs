@@ -234,7 +234,9 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     spawn_boxed(worker.clone().close_unused());
     spawn_boxed(worker.clone().evict_idle());
 
-    // A connection that is still waiting for a permit when the port closes is served below.
+    // Each connection needs a permit from the limit on concurrent connections. If the proxy stops
+    // while an accepted connection waits for one, the connection is kept here and served later,
+    // because its client may already have sent a request.
     let mut awaiting_permit = None;
     let stop = &shared.stop;
     while let Some((stream, client)) = stop.run_until_cancelled(accept(&listener)).await {
@@ -335,7 +337,8 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                 Protocol::Http => (stream, addresses, None),
             }
         };
-        // Without an HTTP handler, the listener's latest settings route each request.
+        // If `http_handler` is `Some`, it routes the connection's requests. Otherwise the
+        // listener's latest settings do.
         connection::serve(worker, stream, addresses, permit, http_handler).await;
     });
 }

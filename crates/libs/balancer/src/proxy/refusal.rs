@@ -17,7 +17,8 @@ pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions 
 pub struct Refusal {
     pub status: StatusCode,
     pub(in crate::proxy) text: String,
-    /// True if the request was cancelled, which is no problem to report to the operator.
+    /// True if the service instance cancelled the request, for example at its gRPC deadline. This
+    /// is not logged as a problem.
     pub(in crate::proxy) is_cancelled: bool,
     /// How the service's instances failed to serve the request. `None` if the error has another
     /// cause, such as denied access.

@@ -133,7 +133,8 @@ impl Rules {
     /// The handlers choose their own backends, so the parts of `settings` that describe backends
     /// are ignored.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        // The balancer looks up no services itself, so its set of services stays empty.
+        // The handlers that `admission` creates bring their own backends, so these `Rules` need
+        // only an empty set of services.
         let by_host = false;
         let route_count = 0;
         let (services, _) = Services::new(SelectionSettings::default(), by_host, route_count);

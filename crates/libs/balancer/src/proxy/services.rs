@@ -201,7 +201,7 @@ impl Services {
             }
             let earlier = other.selection.borrow().clone();
             // If the service is new to this set, `get` adds it and requests its instances from the
-            // catalog. That is needed even if the previous configuration knew no instances.
+            // catalog. So call `get` even if `earlier` has no instances to copy.
             let Some(successor) = self.get(name) else {
                 continue;
             };
@@ -292,8 +292,8 @@ impl Service {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns true while the owner holds the service's `Instances` handle, or a request waits for
-    /// the first catalog read. Both hold a receiver of `selection`.
+    /// Returns true while some task watches the catalog for this service's instances, or a request
+    /// waits for the first list of them. Each of the two holds a receiver of `selection`.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -338,7 +338,8 @@ impl Instances {
     /// Waits until the balancer no longer needs this service.
     pub async fn unused(&self) {
         let mut changes = self.changes.clone();
-        // Skip all updates, until the balancer drops the service and so closes the channel.
+        // The channel closes when the balancer drops the service. Until then it delivers new lists
+        // of instances, which are of no interest here.
         while changes.changed().await.is_ok() {}
     }
 
@@ -453,7 +454,9 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // A client can make up any host name, and watching its service costs a blocking query.
+        // If a request's host name selects the service, clients can make the balancer watch any
+        // number of made-up services, each with a blocking query. So tell the caller to stop
+        // watching a service that was selected this way and has no instances.
         let may_be_made_up = self.by_host && has_no_instances;
         !may_be_made_up
     }

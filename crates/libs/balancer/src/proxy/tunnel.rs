@@ -100,8 +100,9 @@ async fn one_way(
     End::SenderFailed
 }
 
-/// Runs the `remaining` direction of a tunnel after the first one has ended. `receiver` watches the
-/// side that the remaining direction writes to.
+/// After one direction of a tunnel has ended, lets the `remaining` direction run for as long as it
+/// can still deliver data. `receiver` monitors the socket that `remaining` writes to, so that the
+/// copying can stop if that peer disconnects.
 async fn finish(first_end: End, remaining: Pin<&mut impl Future>, receiver: &Probe) {
     match first_end {
         // The first direction ended because the peer that it read from has failed. The opposite

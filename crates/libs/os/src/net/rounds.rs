@@ -12,8 +12,9 @@ use std::cell::Cell;
 const SKIPPED_WRITES: u32 = 64;
 
 thread_local! {
-    /// Incremented just before and just after each `yield_now` in `before_write`. If it changes
-    /// while a task is yielding, other tasks on this thread are writing too.
+    /// Lets `before_write` find out whether its yield was useful, that is, whether other tasks on
+    /// this thread were about to write too. Each task increments this counter just before and just
+    /// after it yields, so a change during the yield reveals another writer.
     static YIELD_EVENTS: Cell<u64> = const { Cell::new(0) };
     /// `before_write` yields so that several tasks do their writes in one batch, which is faster.
     /// If no other task was writing, the yield was wasted, and `before_write` skips it for a while.

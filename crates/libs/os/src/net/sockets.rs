@@ -222,7 +222,8 @@ fn bind_alone(
             if is_served() {
                 return Err(error);
             }
-            // Only lingering connections use the port, so it is safe to share.
+            // No listener has answered, so the port is held only by leftover connections, such as
+            // those in `TIME_WAIT`. Binding with `SO_REUSEADDR` takes no clients from anyone.
             bind(WITH_REUSE)
         }
         Err(error) => Err(error),

@@ -34,8 +34,9 @@ const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// A running program, together with all processes that it has started.
 pub struct Processes {
     tracking: Tracking,
-    /// True once this process has sent SIGINT or SIGQUIT to the child program. The child's death by
-    /// such a signal then does not show that the user has pressed a key.
+    /// True once this process has sent SIGINT or SIGQUIT to the child program. If the child then
+    /// dies of one of these signals, that must not be mistaken for the user pressing `Ctrl-C` or
+    /// `Ctrl-\`.
     has_sent_interrupt: AtomicBool,
 }
 

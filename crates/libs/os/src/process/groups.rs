@@ -111,8 +111,8 @@ impl Groups {
         }
     }
 
-    /// True if `process` is in the same session as `this_process`, or if detached processes count
-    /// as part of the child program too.
+    /// Returns true if `process` is in the same session as `this_process`. After a call of
+    /// `include_detached`, daemons are tracked too, so any session is accepted.
     fn is_in_tracked_session(&self, process: Entry, this_process: Entry) -> bool {
         self.includes_detached() || process.session == this_process.session
     }

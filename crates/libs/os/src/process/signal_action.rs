@@ -18,7 +18,8 @@ pub(super) fn is_ignored(signal: Signal) -> bool {
 /// this returns when the process continues.
 pub(super) fn raise_with_default_action(signal: Signal) {
     let _default = TemporaryAction::set(signal, libc::SIG_DFL);
-    // SAFETY: the call takes a number, and no handler runs.
+    // SAFETY: `raise` takes no pointers. It runs no signal handler either, because the line above
+    // has set the signal to its default action.
     unsafe { libc::raise(signal.as_raw()) };
 }
 
@@ -32,7 +33,9 @@ pub(super) fn raise_with_default_action(signal: Signal) {
 /// SIGCONT in between discards the thread's pending signal.
 pub(super) fn stop_with_own_group(stop: Signal) {
     let _default = TemporaryAction::set(stop, libc::SIG_DFL);
-    // SAFETY: the signal sets are valid, and no handler runs. The thread's mask is restored.
+    // SAFETY: the pointers refer to local signal sets. No signal handler runs for `stop`, because
+    // the line above has set it to its default action. The last call restores the thread's previous
+    // signal mask.
     unsafe {
         let mut blocked = mem::zeroed();
         let mut earlier_mask = mem::zeroed();

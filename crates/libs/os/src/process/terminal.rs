@@ -208,8 +208,9 @@ impl Job {
 
     /// Stops the program and this process. Returns when the shell continues them with `fg` or `bg`.
     fn suspend(&self, stop: Signal) {
-        // Ctrl-Z alone is not enough: a process may ignore it, and it reaches only the foreground
-        // process group.
+        // Use SIGSTOP to stop the program's processes. The SIGTSTP from Ctrl-Z may have left some
+        // of them running: a process can ignore it, and it reaches only the foreground process
+        // group.
         self.groups.send(Signal::STOP);
         take_back(self.first_group);
         // Stop the whole process group, which may include a script or a pipeline that this process

@@ -47,14 +47,15 @@ struct Round {
     /// The service's instances as known from the previous attempt to fetch them from other agents.
     /// They stay in use unless this attempt finds a newer list.
     earlier: Option<SealedRows>,
-    /// Empty until this round has finished. It then holds the newest known list of instances, or
-    /// `None` if there is no valid one.
+    /// Empty until the other agents have been asked for the service's instances. It then holds the
+    /// newest list among their replies and `earlier`, or `None` if there is no list that a server
+    /// has signed.
     newest: OnceCell<Option<SealedRows>>,
 }
 
 impl Round {
-    /// Returns the list of instances that this attempt to ask other agents has produced. While the
-    /// attempt is still running, returns the list from the previous attempt.
+    /// Returns the newest list of the service's instances that other client agents have supplied in
+    /// place of an unreachable server. While they are being asked again, returns the previous list.
     fn best_list(&self) -> Option<&SealedRows> {
         match self.newest.get() {
             Some(newest) => newest.as_ref(),
@@ -67,7 +68,8 @@ impl Round {
 /// agent that stores services for others to use while no server is reachable.
 #[derive(Default)]
 pub struct Keepers {
-    /// The addresses of the live keepers (agents that store services for others), by node name.
+    /// The addresses of the live keepers, by node name. A keeper is a client agent from which other
+    /// agents can fetch a service's instances while no server is reachable.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
     /// The last known addresses of the agents that store services for others. They are the fallback
     /// for when gossip shows no such agent, as after this agent has left the pool.
@@ -105,7 +107,8 @@ impl Keepers {
             if keepers.is_empty() {
                 keepers = self.remembered.load_full();
             }
-            // Ask only the few keepers to which this service is assigned, which `holders` selects.
+            // Each service's instances are cached by only a few of the keepers (the agents that
+            // stand in for the servers during an outage). `holders` computes which ones to ask.
             let assigned_keepers = holders(service, keepers.keys().map(String::as_str));
             let addresses = assigned_keepers
                 .into_iter()

@@ -35,8 +35,9 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for two kinds of message between client agents: the permit in which a server
-/// vouches for an agent's certificate, and the request for a service's instances.
+/// The size limit for the short messages that a client agent exchanges with another one to fetch a
+/// service's instances during a server outage: each side's proof that a server has authorized it,
+/// and the request itself.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
 /// What a client agent needs to authenticate itself and its peer, when one of them fetches cached
@@ -184,8 +185,9 @@ impl KeeperCredentials {
         }
     }
 
-    /// Returns true if another agent's `note` names that agent's `certificate`, has not expired,
-    /// and is signed by a server.
+    /// Returns true if this agent may exchange cached service instances with a peer. The peer's
+    /// `note` is its permit for that. It must name the peer's `certificate`, be unexpired, and be
+    /// signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
         // A `Note` is a server's permit for an agent to exchange cached service instances with
         // other agents. `is_checked` means that the server verified the agent's ACL token before

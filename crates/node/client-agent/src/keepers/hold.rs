@@ -43,7 +43,8 @@ const NAMES_WAIT: Duration = Duration::from_secs(3);
 /// The most client agents that can fetch service instances from this agent at the same time.
 /// Further agents have to wait.
 const ASKERS_MAX: usize = 1024;
-/// The time limit for answering one agent, which gives up after this time anyway.
+/// The time limit for answering another client agent's request for a service's instances. That
+/// agent stops waiting after this time anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
@@ -117,7 +118,8 @@ impl Keeper {
         }
     }
 
-    /// Counts the services that this keeper could hand to other agents right now.
+    /// Counts the services whose cached instances this agent could send to other client agents
+    /// right now, if they could not reach a server.
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();

@@ -44,7 +44,8 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// when an outage begins.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// How long an agent waits before it asks again for credentials that a server has refused.
+/// An agent needs credentials to fetch service instances from other agents during a server outage.
+/// If a server refuses to issue them, the agent waits this long before it asks again.
 const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
 /// The minimum pause between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_PAUSE: Duration = Duration::from_millis(200);
@@ -93,8 +94,9 @@ pub(super) async fn run(
         keepers.pass.store(Some(Arc::new(saved)));
     }
     let is_keeper = listener.is_some();
-    // An agent asks a server for credentials only once it is a keeper, or has seen a keeper in the
-    // gossip pool.
+    // A keeper is a client agent that serves cached service instances to other agents during a
+    // server outage. Both sides need credentials from a server for that. This agent requests them
+    // only if it is a keeper itself, or once it has seen one in the gossip pool.
     let needs_credentials = watch::Sender::new(is_keeper);
     let keeping = async {
         if let Some(listener) = listener {
@@ -183,8 +185,9 @@ async fn follow_pool(
     }
 }
 
-/// Periodically asks a server for new credentials, with which agents and keepers authenticate to
-/// each other. Starts only once `needs_credentials` is true.
+/// Periodically asks a server for new credentials, with which client agents authenticate each other
+/// when they share cached service instances during a server outage. Starts only once
+/// `needs_credentials` is true.
 async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -211,7 +214,9 @@ async fn renew_credentials(
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
-                // An agent whose ACL token is denied has lost the right to its credentials.
+                // The server has denied this agent's ACL token, so the agent may not exchange
+                // cached service instances with other agents. Delete the credentials that it has
+                // for that.
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {

@@ -27,8 +27,8 @@ use uuid::Uuid;
 
 use super::lock;
 
-/// The time in which a server must accept a connection and answer the greeting. `ServerRequests`
-/// usually gives up on a connection earlier.
+/// The time in which a server must accept a connection and answer the agent's first message. This
+/// is only an upper bound: the agent usually abandons a slow attempt sooner.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for connecting to a local server that relays a connection to another datacenter.
@@ -110,7 +110,9 @@ impl Dialer {
     /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            // Record every error, because it may hold the relaying server's explanation.
+            // The server is in another datacenter, so a local server may have to relay the
+            // connection. If it cannot, the error may say why. Save each error, to show it as the
+            // cause in "no leader" errors.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
                 self.record_why_no_server(format!("cannot use the server {address}: {error}"));
@@ -121,7 +123,9 @@ impl Dialer {
         let mut connection = match self.access.dial(address, CLIENT_AGENTS).await {
             Ok(connection) => connection,
             Err(error) => {
-                // Record only a refusal. "No leader" errors report unreachable servers anyway.
+                // If authentication has failed, save the error, to show it as the cause in "no
+                // leader" errors. An unreachable server needs no saved cause, because by default
+                // those errors say that no server answers.
                 if error.kind() == ErrorKind::PermissionDenied {
                     self.record_why_no_server(format!("cannot use the server {address}: {error}"));
                 }

@@ -410,8 +410,8 @@ impl ServerLink {
     /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
-        // A status request does not wait while the link is connecting. A read does, so use one to
-        // wait for the connection.
+        // The status can be requested only over an open connection to a server. If there is none
+        // yet, send a read first, because a read waits until the agent has connected.
         if !self.state().requests.is_connected() {
             read().await?;
         }
@@ -552,7 +552,8 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
-        // `on_closed` sets `is_loss_reported` when an outage begins, so it marks the outage too.
+        // `is_loss_reported` is true if the agent had lost all of its servers. In that case, this
+        // connection ends the outage.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
         // Tell the server that this agent supports ACL tokens. Otherwise the server assumes an
         // older version of Tribune, which cannot decode "permission denied" errors, and sends

@@ -103,7 +103,7 @@ impl Traffic {
                 known_leader,
                 last_contact_ms: head.last_contact_ms,
             };
-            // Rows are decoded later, by their reader, so incomplete ones cause no error here.
+            // The code that awaits this answer decodes the rows later. Here they stay bytes.
             ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
         } else {
             let reply = agent_message::decode(&bytes);

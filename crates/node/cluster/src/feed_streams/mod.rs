@@ -32,7 +32,8 @@ use crate::{Cluster, ClusterError, Read, Wait};
 /// Servers keep only recent changes, so a client with an old resume point would have to fetch all
 /// of its data again.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest wait for changes of a query that feeds a client agent's view.
+/// The timeout of the blocking query that fetches changes for a client agent's local copy of some
+/// data.
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
 /// If a query for new changes fails or makes no progress, the next query starts at least this long
@@ -43,7 +44,8 @@ const RETRY_TIME: Duration = Duration::from_millis(200);
 /// the latest batch of them. After each batch, the task pauses this long per subscriber, so that
 /// all of them can take the batch before the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
-/// A shorter pause after a batch is skipped, because timers are not precise enough.
+/// After it has passed on a batch of changes, the task that fetches them pauses so that subscribers
+/// can keep up. It skips a pause shorter than this, because timers are not precise enough.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The query and token that the subscribers of a group share. Their resume points are not part of
@@ -72,7 +74,8 @@ struct FeedSource {
     key: GroupKey,
 }
 
-/// The latest result of a group's task, which it publishes to the group's subscribers.
+/// What one task has most recently fetched from the change feed, on behalf of all subscribers with
+/// the same query and token.
 struct Latest {
     /// The most recently fetched changes, or `None` before the first ones. After an error, no more
     /// changes are fetched, and all subscribers get the error.
@@ -89,7 +92,8 @@ struct Latest {
     rewind_count: u64,
 }
 
-/// A batch of changes, with the position after which they begin.
+/// A batch of changes to the subscribed data. It continues the change feed from the position
+/// `from`.
 struct FetchedBatch {
     from: Position,
     batch: Rows<Batch>,
@@ -110,17 +114,20 @@ impl Latest {
     }
 }
 
-/// Returns true if a subscriber at `reader` can move to `quiet_until` without missing a change,
-/// given that the subscribed data has not changed between `quiet_from` and there.
+/// Returns true if a subscriber can skip ahead in the change feed, from the position `reader` to
+/// `quiet_until`, without missing a change. The subscribed data is known not to have changed
+/// between `quiet_from` and `quiet_until`.
 fn can_skip_quiet_stretch(reader: Position, quiet_from: Position, quiet_until: Position) -> bool {
     let has_last_change = has_received_all_up_to(reader, quiet_from);
-    // Do not move a subscriber back if it has received anything from a write after `quiet_until`.
-    // `index` counts a partly received write too, which `whole_index` would not.
+    // The subscriber may already be further along in the change feed than `quiet_until`, even if
+    // only by part of one write. Moving it back would make it receive changes twice.
     let would_move_back = reader.index > quiet_until.index;
-    // `place` is set for a position in the middle of one write's changes.
+    // One write can make several changes, and `place` is set if a position in the change feed lies
+    // between two of them. Skip ahead only to the end of a whole write.
     let ends_after_whole_write = quiet_until.place.is_none();
-    // Positions have the same scope if they were read from the same cluster, with the same ACL
-    // permissions.
+    // A scope identifies the cluster and the ACL permissions with which the change feed was read.
+    // If the subscriber's scope differs, its data may be wrong even though nothing has changed, so
+    // it must not skip ahead.
     let has_same_scope = reader.scope == quiet_until.scope;
     has_last_change && !would_move_back && ends_after_whole_write && has_same_scope
 }
@@ -161,7 +168,9 @@ pub struct FeedReader {
     /// a batch, and when a batch is written straight to the subscriber's connection. It also moves
     /// past writes that did not affect the subscribed data.
     position: Position,
-    /// The value of `Latest::rewind_count` that this subscriber last saw.
+    /// A rewind is an event, such as a restore, that may have undone writes which this subscriber
+    /// has received. This is the number of rewinds that it knows of. If `Latest::rewind_count`
+    /// differs, there has been a new one.
     rewind_count: u64,
     /// A query in progress with which this subscriber fetches changes that it has missed. It is
     /// stored here so that it continues even if the caller cancels a call of `next`.
@@ -284,7 +293,8 @@ impl FeedReader {
     /// If later writes are known not to have affected the subscribed data, this first moves the
     /// subscriber's position past them, so that the result is as recent as possible.
     pub fn position(&mut self) -> Position {
-        // A query for missed changes continues from the current position, which must not move.
+        // While this subscriber is fetching changes that it has missed, it must not skip ahead in
+        // the change feed. The result of that fetch will continue from the current `self.position`.
         let is_catching_up = self.catching_up.is_some();
         let Latest {
             quiet_from,
@@ -360,14 +370,17 @@ impl FeedReader {
             return Ok(None);
         }
         if let Some(send_now) = &self.send_now {
-            // While `registration` exists, the group's task writes new changes straight to the
-            // connection. Dropping it advances `self.position` past those changes.
+            // Register this subscriber with the task that fetches changes, so that the task writes
+            // them straight to the subscriber's connection. Dropping `registration` ends that, and
+            // advances `self.position` past the changes that were written.
             let mut registration = self.group.direct.add(&mut self.position, send_now.clone());
             // The task that fetches changes writes a batch to this subscriber's connection only if
             // `registration` already exists. A batch that arrived just before then must be read
             // from `latest` instead, so sleep only if there is no such batch.
             if matches!(self.latest.has_changed(), Ok(false)) {
-                // The group's task wakes this one if it cannot write a batch directly, or fails.
+                // Sleep until the task that fetches changes wakes this subscriber. That happens
+                // when a fetch fails, or when the task cannot write a batch to the subscriber's
+                // connection itself.
                 registration.woken().await;
                 return Ok(None);
             }
@@ -511,8 +524,8 @@ impl FeedSource {
     }
 }
 
-/// The task of a group: repeatedly fetches the next changes, and passes them to the group's
-/// subscribers.
+/// Repeatedly fetches the next changes to the data that a query selects, and passes them to all
+/// subscribers with that query and the same token.
 async fn follow(
     source: FeedSource,
     latest: watch::Sender<Latest>,
@@ -540,7 +553,9 @@ async fn follow(
         // at `quiet_from`. Publish that as the start of this batch, or they would conclude that
         // they had missed changes.
         let from = latest.borrow().quiet_from;
-        // A rewind holds a full snapshot, so it is not empty, and wakes the subscribers.
+        // The batch "rewinds" if it replaces the subscribers' data with a full snapshot because the
+        // cluster may have lost writes, as after a restore. A snapshot never counts as empty, so
+        // the subscribers are woken below.
         let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = !batch.is_empty();
@@ -564,7 +579,9 @@ async fn follow(
             let subscribers = u32::try_from(latest.receiver_count()).unwrap_or(u32::MAX);
             let pause = READER_TIME * subscribers;
             let until = Instant::now() + pause;
-            // A subscriber to which the batch cannot be written directly is woken to take it.
+            // Write the batch straight to the connections of the waiting subscribers. Where that is
+            // not possible, for example because a connection is busy, `offer` wakes the subscriber
+            // to send the batch itself.
             direct.offer(from, &batch).await;
             if pause >= PAUSE_MIN {
                 sleep_until(until).await;

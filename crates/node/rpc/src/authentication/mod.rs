@@ -81,8 +81,9 @@ const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 /// mutual, so an agent uses this type both to accept connections and to open them.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
-    /// On a server: the gossip keys of the WAN pool. The servers of two datacenters use these for
-    /// their proofs if their LAN keys differ, for example after one has rotated its key.
+    /// On a server: the gossip keys of the WAN pool. The servers of two datacenters authenticate
+    /// each other with these keys if their LAN keys differ, for example after one has rotated its
+    /// key.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
     /// The datacenters whose servers accept our WAN gossip key, but not our LAN key. New
     /// connections to them try the WAN key first, so that they do not each begin with a failed
@@ -302,7 +303,9 @@ impl PortAccess {
             let needs_tls = tls.settings.verifies_outgoing;
             let authenticate = async |mut stream| {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
-                // Only the peer of an incoming connection is admitted with a role.
+                // For an incoming connection, a `Session` records what the peer's certificate
+                // allows the peer to do. This connection is outgoing, so there is nothing to
+                // record.
                 let admitted_as = None;
                 let mut session = Session::new(&stream, tls_changes.clone(), admitted_as);
                 session.datacenter = datacenter.map(str::to_owned);
@@ -538,8 +541,8 @@ impl PortAccess {
 
     /// Logs why the TLS handshake of an accepted connection has failed, and returns the error.
     fn report_failed_tls(&self, tls: &PortTls, peer: IpAddr, error: io::Error) -> io::Error {
-        // If this server has no certificate, that must be the cause, because the handshake then
-        // fails before the peer sends its own.
+        // If this server has no certificate, that must be why the TLS handshake has failed, because
+        // the handshake then ends before the peer sends its own certificate.
         let own_certificate = &tls.settings.own.0;
         let lacks_own_certificate = own_certificate.borrow().is_none();
         let fault = if lacks_own_certificate {

@@ -23,7 +23,8 @@ const KEY_LABEL: &[u8] = b"tribune server port 1";
 /// both ends (`dialler` and `acceptor`) make the signature valid for one connection only.
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
-    /// The byte that says what the connection is for.
+    /// The byte that says what the connection is for, such as Raft messages or a client agent's
+    /// requests.
     pub purpose: u8,
     /// True if the proof comes from the end that opened the connection.
     pub is_dialler: bool,

@@ -95,7 +95,8 @@ impl ClientIo {
     }
 
     /// Returns true while response data waits for the client to read, either in hyper's buffer or,
-    /// during a shutdown, in the kernel's. The link then counts as busy.
+    /// during a shutdown, in the kernel's. The proxy does not treat the connection as idle
+    /// meanwhile.
     fn is_write_blocked(&self) -> bool {
         self.link.is_writing.load(Relaxed)
     }
@@ -168,8 +169,9 @@ impl ClientIo {
                 // the rest of `half_close_timeout`. Give up on its response.
                 break;
             } else {
-                // The instance has sent nothing for a short time. Tell it that the client has
-                // closed its sending side, and wait for the rest of `half_close_timeout`.
+                // Tell the instance that the client has closed its sending side. Many servers drop
+                // a request when they see that, so the instance was first given a short time to
+                // respond. It now has the rest of `half_close_timeout`.
                 self.pass_half_close_on();
                 self.half_close_timer = None;
             }
@@ -264,8 +266,9 @@ impl ClientIo {
 
 impl Drop for ClientIo {
     fn drop(&mut self) {
-        // `Http1Link::reset_unless_complete` asks for this reset, for a response whose truncation
-        // the client could not otherwise notice. `poll_shutdown` cancels it if all was sent.
+        // If a response ends only when the connection closes, a normal close would make a truncated
+        // body look complete. So if such a response was not sent in full, end the connection with a
+        // TCP reset, which the client sees as an error.
         if self.link.needs_reset.load(Relaxed) {
             socket_of(&self.stream).reset_on_close();
         }
@@ -287,7 +290,8 @@ impl AsyncRead for ClientIo {
                 return this.poll_half_close(context).map(Ok);
             }
             let Some(encoded) = this.request_parser.encode(new_bytes) else {
-                // No URL needs percent-encoding, so the new bytes stay in hyper's buffer.
+                // The bytes that were just read into `buffer` need no changes, so hyper can parse
+                // them as they are.
                 return Poll::Ready(Ok(()));
             };
             // Replace the raw bytes in hyper's buffer with the percent-encoded ones.
@@ -335,7 +339,9 @@ impl AsyncWrite for ClientIo {
         ready!(this.send_interim(context))?;
         if this.half_close_timer.is_some() && !this.link.is_busy() {
             this.half_close_timer = None;
-            // The response is complete, so wake hyper to let it see the client's half-close.
+            // The client has closed its sending side, which was hidden from hyper so that it would
+            // not drop the request. The response is complete, so wake hyper to let it read the end
+            // of the stream.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut this.stream).poll_flush(context)

@@ -209,8 +209,9 @@ impl Body for ClientBody {
             exchange,
             ..
         } = &mut *self;
-        // `has_ended` tells whether the client has closed its sending side. Only the request's
-        // observer (`exchange`) needs to know that.
+        // If the client has closed its sending side, the instance may abort its response.
+        // `WatchedBody` must not report that as a failure to `exchange`, which tracks the request's
+        // outcome.
         let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,

@@ -253,8 +253,9 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, until_stalled) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
-        // A loss of permission aborts only an instance's response. The proxy's own response must
-        // finish, because it may be the 403 that tells the client about the denial.
+        // If the client loses its access to the service, abort the instance's response. A response
+        // from the proxy itself must finish, because it may be the 403 that tells the client about
+        // the denial.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
 }

@@ -68,8 +68,7 @@ impl Http1Link {
         self.is_answering.store(is_answering, Relaxed);
     }
 
-    /// Returns true as soon as the client has closed its sending side. `has_half_closed` reports
-    /// the same event with a delay, for passing it on to the backend.
+    /// Returns true as soon as the client has closed its sending side.
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Relaxed)
     }

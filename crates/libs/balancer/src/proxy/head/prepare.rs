@@ -29,7 +29,9 @@ pub struct Route {
     /// The hashed id of a preferred instance, as for sticky sessions. The request goes to that
     /// instance if the instance is available.
     pub pin: Option<u64>,
-    /// True if failures are reported with the same status codes that Envoy uses.
+    /// True if the request passes through a proxy of the service mesh. If forwarding fails, the
+    /// client then gets the status that Envoy would send, such as 503 instead of 502 for a broken
+    /// connection.
     pub is_mesh: bool,
 }
 

@@ -157,12 +157,14 @@ impl<S> PacedFrames<S> {
         self.peer.clone()
     }
 
-    /// Inspects the frames in `unread`, up to `FRAMES_PER_TURN` in one turn, and advances
-    /// `inspected_bytes` past them.
+    /// Checks the buffered frames in `unread` before h2 gets them, to record what they reveal about
+    /// the peer and to hide empty DATA frames. Advances `inspected_bytes` past the checked frames.
+    ///
+    /// Stops at `FRAMES_PER_TURN` frames, after which the task must yield to other tasks.
     fn inspect_frames(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
-            // If the previous frame's payload is incomplete, skipping it leaves no bytes, so
-            // payload cannot be mistaken for a header.
+            // Move past the previous frame's payload to reach the next header. If part of that
+            // payload has yet to arrive, `uninspected` is empty and the function returns.
             self.skip_payload();
             let uninspected = self
                 .unread

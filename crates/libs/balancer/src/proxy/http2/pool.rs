@@ -62,8 +62,9 @@ struct Connection {
     probe: Probe,
     /// The task that reads and writes the connection's frames.
     task: JoinHandle<()>,
-    /// Each stalled upload holds a clone of this marker, which keeps new requests off the
-    /// connection.
+    /// The reference count of this `Rc` shows whether an upload is stalled, because each stalled
+    /// upload holds a clone. The connection then gets no new requests, since one unread upload can
+    /// fill its whole flow control window.
     stall_marker: Rc<()>,
 }
 

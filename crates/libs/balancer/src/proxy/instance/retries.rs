@@ -252,8 +252,9 @@ impl Delivery<'_> {
         record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
 
         let response = sent?;
-        // Keep the body of a rejected request, so that its upload can be aborted if it is still
-        // unfinished when the response ends.
+        // If the instance responds with a status other than 2xx, it is assumed not to want the rest
+        // of the request's body. Keep a handle to that body, so that an unfinished upload can be
+        // aborted when the response ends.
         let rejected_upload = if response.status().is_success() {
             None
         } else {

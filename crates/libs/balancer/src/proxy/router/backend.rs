@@ -67,11 +67,9 @@ pub struct Backend {
 /// `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// Counts how many of the instances from `Backend::replace` have each address, so that idle
-    /// connections to those addresses are kept.
-    ///
-    /// A backend from `Backend::new` needs no count, because the pool finds its addresses through
-    /// the services that are registered in `rules`.
+    /// For each address, the number of instances that have it, among those passed to
+    /// `Backend::replace`. The periodic cleanup of idle connections consults this map, so that it
+    /// keeps the connections to instances that are still in use.
     addresses: Mutex<HashMap<String, u32>>,
 }
 

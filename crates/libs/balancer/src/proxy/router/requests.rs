@@ -104,8 +104,9 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
-    // An exchange observes the request, and `watch` stores it in `context.exchange`. Only the first
-    // one counts, and the handler may already have stored one. So read back the one that counts.
+    // An `Exchange` is an observer that is told how the request progresses. A request has at most
+    // one, so `watch` does nothing if the handler has already registered one. The route must
+    // therefore take its observer from `context.exchange`, and not from `forward`.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }

@@ -42,7 +42,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// gathered again. Callers who may see different parts of the diagnosis need separate answers.
 const ANSWERS_MAX: usize = 16;
 
-/// Returns the diagnosis that a caller with these permissions may see, as JSON.
+/// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
+/// permissions may see.
 pub(super) async fn answer(
     server: &Server,
     audience: Audience,
@@ -191,7 +192,8 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
     gauges
 }
 
-/// Returns true if the round's facts are recent enough to answer another request.
+/// Returns true if the facts about the cluster's health that were gathered in `round` are recent
+/// enough to answer another request.
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
