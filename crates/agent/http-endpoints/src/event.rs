@@ -181,8 +181,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
         let is_restore = event.name == resync::EVENT && is_empty;
         let is_new_leader = event.name == NEW_LEADER_EVENT && !is_json;
         if is_restore || is_new_leader {
-            // A restore may have rolled back this agent's registrations, and a registration may
-            // have failed while there was no leader. So send them to the catalog again.
+            // A snapshot was just restored, or a leader was elected. The restore may have rolled
+            // back this agent's registrations, and a registration may have failed while there was
+            // no leader. So send them to the catalog again.
             resync::begin(&api.membership.lan, api.local.clone());
         } else if event.name == REPORT_EVENT && is_empty {
             // A server that is about to restore a snapshot asks which ACL tokens the agents use, so

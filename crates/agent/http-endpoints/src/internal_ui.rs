@@ -42,7 +42,7 @@ const INSTANCES: ReadSpec = ReadSpec {
 /// A query result caches its JSON in numbered slots, one for each way of presenting it. This slot
 /// is for a list.
 const LIST_SLOT: usize = 0;
-/// The slot in which a query result caches its JSON when that is one node as an object.
+/// A query result caches its JSON in numbered slots. This slot is for a single node as an object.
 const OBJECT_SLOT: usize = 1;
 
 /// The key of the agent's version in a node's metadata.

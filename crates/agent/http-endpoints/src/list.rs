@@ -128,8 +128,9 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let (current_at, listed) = match cached_page.take() {
         // The data has not changed since the cached page was computed.
         Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
-        // The cached page was current less than `SHARED_TIME` ago. Reuse it, to avoid computing it
-        // for every change, unless the client of a blocking query already has it.
+        // The cached page of the list is outdated, but was current less than `SHARED_TIME` ago.
+        // Reuse it, to avoid computing a page for every change. If the client of a blocking query
+        // already has this page, the next arm computes a fresh one instead.
         Some((current_at, listed))
             if current_at.elapsed() < SHARED_TIME && index_of(&listed) > client_index =>
         {

@@ -91,7 +91,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         // Reserve memory for the response first: a transaction that is rejected for lack of memory
         // must not have written anything.
         let response_bytes = answer_bytes(&api, &write_options, &txn.ops).await?;
-        // `execute` takes `api`, so `make_answer` needs a handle of its own.
+        // `api` moves into the future below, but is also needed to reserve the response's memory.
         let reserving_api = api.clone();
         let execute = async move {
             if txn.writes {

@@ -36,7 +36,8 @@ pub const SPEED_BYTES_MIN: u64 = 64 << 10;
 const CLIENT_SHARE_DIVISOR: usize = 2;
 
 /// The progress of one HTTP connection: its requests, and the transferred bytes from which the
-/// client's speed is computed. It also tells the connection when its reservation is revoked.
+/// client's speed is computed. If the server runs short of memory and this client is too slow, the
+/// connection is told through this type to abort its request.
 #[derive(Debug)]
 pub struct Transfer {
     /// The client's address. All connections from one address together may reserve only a part of a

@@ -71,8 +71,9 @@ pub struct Reply {
     /// The memory that the handler reserved in advance for building a large body. `None` if it
     /// reserved none.
     pub reservation: Option<Reservation>,
-    /// `Some` if this request built a large body and cached it for other requests. The memory for
-    /// that body is already reserved, so `reserve` then ignores `reservation`.
+    /// The memory reserved for a large body that this request has built and cached for other
+    /// requests. If this is `Some`, the body needs no further memory, so the field `reservation` is
+    /// ignored.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -236,8 +237,9 @@ impl Reply {
         // client would keep that whole result in memory.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
-            // Memory was reserved for this body when it was built. Only attach the `reading` guard,
-            // which marks the client as still reading until the body is dropped.
+            // Memory was reserved for this body when it was built, so only attach the `reading`
+            // guard to the body. Until the guard is dropped, the server may abort this client for
+            // reading too slowly when memory runs short.
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }

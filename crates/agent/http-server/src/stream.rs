@@ -219,7 +219,8 @@ impl<S> ClientStream<S> {
             stall.written_bytes = 0;
             stall.timer.as_mut().reset(Instant::now() + WRITE_STALL_MAX);
         }
-        // `poll_gives_way` becomes ready if the memory budget takes back this client's reservation.
+        // Also fail if the server has run short of memory, and has chosen to abort this slow client
+        // to free some.
         self.transfer.poll_gives_way(context).map(|()| too_slow())
     }
 }

@@ -67,8 +67,9 @@ struct Queue {
     added: u64,
     /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
-    /// What is wrong with the file, if anything. Each write attempt of the sink's thread replaces
-    /// this, so a successful one also clears a fault that a waiting response has recorded.
+    /// What is wrong with the audit log file, if anything. The writer thread updates this after
+    /// each attempt to write. An HTTP request also sets it if it times out while waiting for its
+    /// audit line to be written.
     fault: Option<Fault>,
 }
 
@@ -111,8 +112,8 @@ impl AuditLog {
             let failed =
                 |error| format!("cannot open the audit log {:?}: {error}", sink.config.path);
             let opened = sink.open().map_err(failed)?;
-            // Nothing is queued yet. This reserves disk space, so that `refuses` knows of a full
-            // disk before the first request.
+            // No lines are queued yet, but this call also reserves disk space for future lines. If
+            // the disk is full, even the first request that must be audited can then be refused.
             let file = sink.write_and_report(Some(opened));
             sinks.push(sink.clone());
             spawn_thread("audit", move || sink.run(file))?;
@@ -236,8 +237,9 @@ impl Sink {
                 return None;
             }
         };
-        // If the reservation before the write has failed, try once more. `file` may be a different
-        // file by now, if the old one was deleted or rotated.
+        // `write_queued` tries to reserve disk space for future audit lines before it writes. If
+        // that has failed, try once more. It may work this time, because a deleted or rotated log
+        // file has been replaced with a new one in the meantime.
         if !is_reserved && let Err(error) = file.reserve(RESERVED_BYTES) {
             self.report_fault(Fault::NoReservation, &error);
             return None;

@@ -102,7 +102,8 @@ impl CertificateRefusals {
     }
 
     /// Records that this server has refused the certificate or the signing request of the Consul
-    /// agent `name`. `needs` says what the agent must do so that the server stops reporting it.
+    /// agent `name`. The server then reports the agent to operators as lacking a valid certificate.
+    /// `needs` says what the agent must do to clear that report.
     pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
         self.proofs.remove(&address);
         if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {

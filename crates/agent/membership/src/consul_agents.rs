@@ -54,8 +54,9 @@ const SPREAD_TIME: Duration = Duration::from_secs(1);
 /// that members stop marking that server as having left. The message has no effect on a member that
 /// has not yet noticed the restart, so it is repeated.
 const CONFIRMATIONS: usize = 3;
-/// How long after startup this server waits before it looks for Consul servers in its gossip pool.
-/// The agents in `retry_join` are assumed to answer within this time, if they are running.
+/// How long a starting server allows for joining its LAN gossip pool through `retry_join`. Only
+/// then does it check that the pool has no Consul server, which is a condition for joining the WAN
+/// pool. An earlier check could see an empty member list, and pass wrongly.
 const FIRST_JOIN_TIME: Duration = Duration::from_secs(1);
 /// How long the first leader of a new cluster may need to decide whether the cluster starts in
 /// standby (rejecting writes until data is migrated from Consul).
@@ -127,8 +128,9 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     }
 }
 
-/// Watches the cluster's mode, and copies each new value into `candidate`. That channel holds the
-/// facts from which this server decides whether to offer itself to Consul's agents.
+/// Watches the cluster's mode, which says whether it accepts writes and whether Consul's agents may
+/// use it. Copies each new value into `candidate`, from which this server decides whether to
+/// announce itself to those agents as a server.
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
@@ -156,12 +158,14 @@ struct Situation {
     other_servers: OtherServers,
     /// True if this server has received another member's complete member list at some point.
     is_list_complete: bool,
-    /// True if this server is configured to start in standby, and the cluster has no mode yet.
+    /// True if this server is configured to start in standby (rejecting writes), and the leader has
+    /// not yet stored whether the cluster accepts writes.
     asks_for_standby: bool,
 }
 
 impl Situation {
-    /// Reads the current values of the three channels, and marks them as seen.
+    /// Builds a `Situation` from the current values of the `watch::Receiver` arguments, and marks
+    /// those values as seen.
     fn read(
         pool: &LanPool,
         datacenter: &str,
@@ -198,7 +202,9 @@ impl Situation {
         }
     }
 
-    /// True while a new cluster's leader has yet to decide whether to wait for a migration.
+    /// True if this new cluster has seen another cluster's servers in the gossip pool, and its
+    /// leader has yet to decide whether to reject writes until the other cluster's data is
+    /// imported.
     fn is_undecided(&self) -> bool {
         self.other_servers.is_undecided(self.candidate.mode)
     }
@@ -211,8 +217,9 @@ impl Situation {
         self.policy().answers_consul_agents() && !self.asks_for_standby && !self.is_undecided()
     }
 
-    /// Whether this server should invite Consul's agents with the tag `role=consul`. Only one
-    /// Tribune cluster in a gossip pool may do so. `is_offered` says whether the tag is set now.
+    /// Whether this server should set its gossip tag `role=consul`, which makes Consul's agents
+    /// send it their requests. Only one Tribune cluster in a gossip pool may do so. `is_offered`
+    /// says whether the tag is currently set.
     fn should_offer(&self, pool: &LanPool, is_offered: bool) -> bool {
         // Do not set `role=consul` until this server's gossip tags contain its cluster id.
         // `OtherServers::of` needs that id to compare our cluster with others in the pool. Without
@@ -235,8 +242,9 @@ impl Situation {
         self.candidate.mode.is_none() || !self.is_list_complete
     }
 
-    /// Returns how this server is serving Consul's agents, or `None` until it has caught up with
-    /// the leader.
+    /// Returns the facts that tell whether Consul's agents may be using this cluster as their
+    /// servers. Returns `None` until this server has caught up with the leader, because the facts
+    /// could be outdated.
     fn serving_state(&self, is_offered: bool) -> Option<ServingState> {
         self.candidate.is_current.then_some(ServingState {
             policy: self.policy(),
@@ -312,7 +320,8 @@ async fn follow_pool(
                 if !has_fresh_list {
                     sleep(RETRY_PAUSE).await;
                 }
-                // Decide again, with the members that the exchange has brought.
+                // The member list just fetched may include Consul's servers. So decide again
+                // whether to announce this server to Consul's agents.
                 continue;
             }
         }
@@ -363,7 +372,8 @@ async fn note_other_servers(
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
     let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
-    // `preferred` names the servers of a Tribune cluster to which this one yields.
+    // Check for servers of another cluster: Consul's, or those of another Tribune cluster that has
+    // won the right to serve Consul's agents (`preferred`).
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let needs_tag = match mode {
         // A new cluster that meets another cluster in its gossip pool may be about to import that
@@ -490,8 +500,8 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         return Ok(());
     };
     let has_consul_agents = gossip.watch().borrow().values().any(is_consul);
-    // `set_tags` lets the tags spread by gossip, and `announce_tags` sends them directly to every
-    // member.
+    // When this server takes the role of a server, `announce_tags` sends the new tags directly to
+    // every member, so that agents can use it without waiting for gossip.
     match (offers, has_consul_agents) {
         (false, false) => gossip.set_tags(tags).await,
         (true, false) => gossip.announce_tags(tags).await,
@@ -508,8 +518,9 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         }
         (false, true) => {
             tracing::info!("this server no longer offers itself to Consul's agents");
-            // Consul's agents keep using a server until it fails. `reappear` makes this server
-            // pretend to fail, and then rejoin with the new tags.
+            // This server is giving up the role of a server, but Consul's agents keep using a
+            // server until it fails. So `reappear` makes it pretend to fail, and then rejoin with
+            // the new tags.
             gossip.reappear(tags).await
         }
     }

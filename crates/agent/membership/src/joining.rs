@@ -82,8 +82,9 @@ pub async fn keep_joining_agent(
     loss: &str,
 ) {
     let cloud = CloudJoin::parse(agent).ok();
-    // Hide the secrets of a cloud entry, which is joined through `cloud`. A plain address stays
-    // unchanged, so it can still be used for joining.
+    // `agent` is a plain address or a cloud auto-join string, which may contain secrets. Hide those
+    // for logging. Joining is not affected: it uses the parsed `cloud`, or the plain address, which
+    // stays unchanged.
     let agent = &CloudJoin::shown(agent);
     let mut members = gossip.watch();
     let delay_min = if cloud.is_some() {

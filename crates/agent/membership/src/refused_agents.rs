@@ -31,8 +31,8 @@ pub struct RefusedAgents {
     members: watch::Receiver<Members>,
     /// When each agent last tried to use Consul's streaming backend, by the agent's name.
     streaming: watch::Sender<SortedMap<String, Instant>>,
-    /// Tracks which agents lack a valid certificate. This includes the evidence that an agent's
-    /// certificate works again, which takes the agent off the list.
+    /// Tracks which agents lack a valid certificate. An agent is cleared once it connects with a
+    /// valid certificate or gets a new one signed, depending on why it was refused.
     uncertified: watch::Sender<CertificateRefusals>,
 }
 

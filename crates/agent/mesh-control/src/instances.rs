@@ -34,13 +34,16 @@ use crate::{ControlError, MeshControl};
 
 /// A prepared query is run again after this time.
 const QUERY_INTERVAL: Duration = Duration::from_secs(5);
-/// After an update, the next read waits this many times as long as the update took to compute. This
-/// limits the CPU time that a large, busy service costs.
+/// After encoding a service's instances for a proxy, the agent waits this many times as long as the
+/// encoding took before it reads them again. This limits the CPU time that a large, busy service
+/// costs.
 const PAUSE_FACTOR: u32 = 20;
 /// The upper limit of the pause between an update and the next read.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The maximum number of nodes to look up in the catalog when a service loses its last healthy
-/// instance. A few are enough, because one usable instance keeps the service reachable.
+/// When a service loses its last healthy instance, the agent checks at most this many of the
+/// service's former nodes. A node that has left the catalog may only be restarting its agent, so
+/// the proxy keeps using the instances there for a while. A few such nodes are enough to keep the
+/// service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 /// The result of looking up a service or running a prepared query.
@@ -53,8 +56,9 @@ struct Found {
     behind_proxies: Option<ServiceBehindProxies>,
     /// True if instances exist, but the token may not read any of them.
     is_hidden: bool,
-    /// The nodes that recently ran an instance and are now missing from the catalog. They are
-    /// looked up only if the service has no healthy instance left.
+    /// The nodes that recently ran an instance and are now missing from the catalog. Their
+    /// instances may still be running, so the proxy can use them as a last resort. This is filled
+    /// only if the service has no healthy instance left.
     departed_nodes: Vec<String>,
     /// Completes when the instances should be read again.
     change: Task,

@@ -33,7 +33,8 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of leaf certificates in the cache. When the cache is full, it evicts up to
 /// half of them at once. The remaining half is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
-/// The maximum random delay before a certificate renewal that must happen at once.
+/// Certificate renewals are normally spread over a random delay. With this value as the longest
+/// delay, a certificate is renewed at once.
 const RENEW_AT_ONCE_MS: u64 = 0;
 
 /// The certificate that a service should use now, and the CA roots that it should trust.
@@ -241,8 +242,8 @@ async fn sign_and_adopt(
     };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
-    // If the server's certificate cannot be parsed, return `UnknownRequest`. Its message advises
-    // the operator to run the same version on servers and agents.
+    // Treat a certificate that cannot be parsed like any other answer of a server that this agent
+    // does not understand. `UnknownRequest` is the error for such answers.
     let info = info.ok_or(ClusterError::UnknownRequest)?;
     // Give the new certificate a higher index than the old one, so that blocking queries for it
     // return. The Raft index alone may not have changed, because signing is not a write.

@@ -36,8 +36,8 @@ const FILE_NAME: &str = "proxies.json";
 /// The size limit of the saved list of proxies. It is enough for the maximum number of proxies,
 /// with registrations of several kilobytes each.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// How long the background task waits after a change to the proxies, so that it handles further
-/// changes in the same batch.
+/// How long the agent waits after a proxy changes before it publishes and saves the state of its
+/// proxies. Further changes during that time are handled together with the first.
 const BATCH_TIME: Duration = Duration::from_millis(200);
 /// How often the list of proxies is checked while a timeout is pending, for example while a
 /// disconnected proxy is expected to reconnect.
@@ -121,7 +121,8 @@ impl SharedRoster {
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
-                // A fault is published as a note in the output of the proxy's health checks.
+                // If a proxy has a configuration error, show it in the output of the proxy's health
+                // checks.
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect_map(),
@@ -137,8 +138,9 @@ impl SharedRoster {
         }
     }
 
-    /// Sends one proxy's port to `local` without waiting for the next batch, so that the port is
-    /// not assigned to another sidecar in the meantime.
+    /// Tells `local`, which manages the agent's services, which port a proxy uses. This does not
+    /// wait for the background task that publishes all proxies' ports, because `local` could assign
+    /// the port to another sidecar in the meantime.
     async fn publish_port(&self, local: &Local, proxy: &str) {
         let mut published = self.published.lock().await;
         let Some(port) = self.lock().port(proxy) else {
@@ -186,7 +188,9 @@ impl SharedRoster {
             if ack_deadline_s.is_some_and(|deadline_s| deadline_s <= now_s()) {
                 return;
             }
-            // `now_s` counts whole seconds, so looking once a second notices a missed deadline.
+            // While a proxy has yet to acknowledge its configuration, wake up once a second to
+            // check whether it has missed its deadline. That is often enough, because deadlines are
+            // in whole seconds.
             let wake_at = if ack_deadline_s.is_some() {
                 end.min(Instant::now() + SHORT_PAUSE)
             } else {

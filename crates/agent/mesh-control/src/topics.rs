@@ -61,8 +61,8 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
-    // The nodes that ran a service's instances at the previous read. Only `instances::read` uses
-    // them.
+    // If the topic is a service's instances, these are the nodes that ran them at the previous
+    // read. `instances::read` uses them to notice which nodes have left the catalog.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
     // The new data that the last blocking query has delivered, which saves reading it again.
@@ -85,7 +85,8 @@ pub(crate) async fn follow(
         if inputs.send(Input::Read(id, result).into()).await.is_err() {
             return;
         }
-        // Data that was read with the agent's own token is also read again when that token changes.
+        // Wait until the data may have changed. If it was read with the agent's own token, stop
+        // waiting when that token changes, too.
         let uses_agent_token = reader == Reader::Agent;
         delivered = tokio::select! {
             answer = change => answer,

@@ -204,8 +204,10 @@ async fn admit(
         is_running,
         confirms_plans,
     } = request;
-    // A deregistered proxy names no service to check here. `ConnectionGuard::admit` checks it
-    // against its remembered registration.
+    // True if the token has `service:write` for the proxy's service. A running proxy may reconnect
+    // after it was deregistered, and `registration` is then `None`. In that case
+    // `ConnectionGuard::admit` checks the token instead, against the last registration that the
+    // agent has saved.
     let may_run = |permissions: &Permissions| {
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
@@ -316,14 +318,17 @@ async fn follow_registration(
     }
 }
 
-/// The outcome of the periodic check of a proxy that has sent no ACL token of its own.
+/// A proxy that sends no ACL token uses one that the agent supplies. That token or the proxy's
+/// service can change while the proxy is connected, so the agent checks both periodically. This is
+/// the outcome of the check.
 enum TokenCheck {
     /// The ACL token that the agent uses for the proxy is the same as when the proxy connected, and
     /// so is the proxy's service. If the token was replaced and has since been changed back, the
     /// agent stops treating it as revoked.
     Unchanged,
-    /// The ACL token or the proxy's service has changed, and the token has `service:write` for the
-    /// service. The agent closes the connection, so that the proxy is authorized afresh.
+    /// The ACL token or the proxy's service has changed, and the current token has `service:write`
+    /// for the service. The open connection still uses the token and service with which it was
+    /// authorized, so the agent closes it, and the proxy reconnects.
     Reconnect,
     /// The ACL token or the proxy's service has changed, and the current token lacks
     /// `service:write` or cannot be checked. The proxy loses its right to a full configuration, but
@@ -352,8 +357,9 @@ struct Driver {
     /// `service:write` for the new service. If so, the agent closes the connection and drops this
     /// `Driver`, so the flag never needs a reset.
     has_changed_service: bool,
-    /// The minimal registration that stands for the proxy in the agent's list of proxies. It is set
-    /// only for a proxy that is configured by its command line.
+    /// For a proxy that is configured by its command line, a short form of its settings. The
+    /// agent's list of proxies stores this instead of the full settings, which are untrusted and
+    /// could fill the agent's memory. `None` for a registered proxy.
     summary: Option<Registration>,
     /// Marks the proxy as connected in the agent's list of proxies. It is `None` for an xDS client
     /// without a sidecar.
@@ -426,8 +432,9 @@ impl Driver {
         }));
     }
 
-    /// Returns the ACL token that the agent now assigns to the proxy, if that token or the proxy's
-    /// service has changed since the proxy connected.
+    /// For a proxy that has sent no ACL token, returns the token that the agent currently supplies,
+    /// if it must be checked for `service:write` again. That is necessary if the token or the
+    /// proxy's service has changed since the proxy connected.
     fn token_to_recheck(&self) -> Option<Caller> {
         let read_token = self.assigned_token.as_ref()?;
         let current_token = read_token();

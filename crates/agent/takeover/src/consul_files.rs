@@ -173,8 +173,9 @@ impl Reader<'_> {
     ///
     /// Call this before reading the essential files: it turns all faults so far into warnings.
     fn ttl_reports(&mut self) -> io::Result<Vec<(Digest, TtlReport)>> {
-        // A fault reads "FILE is damaged: ERROR. REMEDY". Without a remedy it ends after the full
-        // stop and the space, where the warning below continues.
+        // `decode_directory` records an error message for each damaged file, and normally ends it
+        // with advice for the operator. Pass no advice, because the loop below appends its own
+        // sentence to each message.
         let no_remedy = "";
         let reports = self.decode_directory(REPORTS_DIR, registrations::report, no_remedy)?;
         for fault in std::mem::take(&mut self.faults) {

@@ -220,7 +220,8 @@ fn removed<'a>(
         .map(String::as_str)
 }
 
-/// Returns a warning for each service and check of Consul's that Tribune had deregistered.
+/// Returns a warning for each service and check that is in Consul's files, but is not imported
+/// because it was deregistered during an earlier run of Tribune on this node.
 fn deregistration_warnings(merged: &Merged) -> impl Iterator<Item = String> {
     let services = merged
         .deregistered_services

@@ -80,7 +80,8 @@ impl Takeover {
             return None;
         }
         // If Tribune has imported this directory before, the operator may have deleted Consul's
-        // files since. The file that the import wrote still identifies the directory.
+        // files since. `RECORD_FILE`, which the import wrote, still shows that the directory was a
+        // Consul agent's.
         let is_taken_over = dir.join(OWN_DIR).join(RECORD_FILE).exists();
         let can_begin = !config.role.server && CONSUL_CLIENT_FILES.into_iter().any(has);
         if !is_taken_over && !can_begin {

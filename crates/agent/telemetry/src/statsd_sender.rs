@@ -132,8 +132,6 @@ impl Collector {
                 // metrics are not lost.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
-            // Take the finished interval's metrics right away, although they are sent only after
-            // `SEND_DELAY`.
             let lines = telemetry.lines(&self.dialect);
             if !is_stopping {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;

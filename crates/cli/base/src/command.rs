@@ -34,7 +34,8 @@ pub struct Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     None,
-    /// The command sends requests that the agent answers itself.
+    /// The command sends requests that the agent answers without forwarding them to the servers, so
+    /// it has no flags `-datacenter` and `-stale`.
     Agent,
     /// The command sends requests that the agent forwards to the servers, so it also accepts
     /// `-datacenter` and `-stale`.

@@ -36,8 +36,9 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// The usual rule for a command that ignores unexpected positional arguments with a warning. It
-    /// still refuses an argument that looks like a flag, or like an action such as `delete`.
+    /// The usual way to handle unexpected positional arguments that existing scripts may pass:
+    /// ignore them with a warning. A mistyped flag or a verb such as `delete` is still refused,
+    /// because the user would otherwise think that it had taken effect.
     pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
@@ -47,7 +48,8 @@ impl WordRule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
     /// The command ignores unexpected positional arguments, except the verbs in `ACTION_WORDS`. For
-    /// example, `operator certificates renew` fails.
+    /// example, `operator certificates renew` fails, because the user would otherwise think that
+    /// something had been renewed.
     AllButActions,
     /// Like `AllButActions`, but if one of the listed flags is given, the command refuses every
     /// positional argument. For example, a user may type `maint -enable web` and mean

@@ -187,8 +187,9 @@ fn wait_for_datacenter(
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        // Each datacenter has its own Raft indexes, so our write cannot be identified in the remote
-        // one. Wait until its nodes have applied whatever values it currently stores.
+        // The remote datacenter has replicated our values, as checked above, but under Raft indexes
+        // of its own. So instead of waiting for the index of our write, wait until its nodes have
+        // updated their files or programs to its newest values.
         let written = None;
         let time_left = until.saturating_duration_since(Instant::now());
         let applied = poll_until_settled(console, remote, shared, written, time_left)?;

@@ -129,7 +129,8 @@ impl Requests {
         let request = raw::send_with(&self.client, "PUT", (&route, key), &params, body);
         match self.block_on(request) {
             Ok(answer) => Ok(Some(answer)),
-            // The agent or the servers do not support dry runs.
+            // The agent or the servers are too old to support dry runs. Servers that old also
+            // accept a write that interferes with a running staged rollout, so check for one here.
             Err(error) if matches!(error.status(), Some(404 | 501)) => {
                 self.refuse_running_rollout(key)?;
                 Ok(None)

@@ -46,8 +46,9 @@ const CATALOG_SLOT: usize = 0;
 /// The cache slot for the JSON of the health endpoints, which encode the same query result
 /// differently from the catalog endpoints.
 pub const HEALTH_VIEW: usize = 1;
-/// The slot in which a query result caches a node's services as a JSON list instead of a map. The
-/// health endpoints use the same slot number, but never run this query, so the two do not collide.
+/// A query result caches its JSON in numbered slots. This slot is for a node's services as a list
+/// instead of a map. `HEALTH_VIEW` has the same number, which is safe because the health endpoints
+/// never query a node's services.
 const LIST_SLOT: usize = 1;
 /// A number past the last of a query result's cache slots, which turns the caching of its JSON off.
 const NO_SLOT: usize = FORMS;
@@ -337,8 +338,8 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// Runs the query, and responds with a JSON list of its rows. If another request has already
-    /// encoded the list, that JSON is reused.
+    /// Runs this request's catalog query, and responds with a JSON list of the rows. Identical
+    /// queries share one result, so the JSON is reused if another request has already encoded it.
     pub async fn list<R: Clone>(
         self,
         slot: usize,
@@ -350,7 +351,8 @@ impl<'a, T: Default> Read<'a, T> {
         let shared = ask(self.api, &self.query, &self.options).await?;
         let slot = self.cache_slot(slot);
         let layout = self.api.layout(&self.call.params);
-        // A query result never drops JSON that it has cached, so the rows are not needed then.
+        // Collect the rows for encoding only if their JSON is not cached yet. Cached JSON is never
+        // dropped from a query result, so it will still be there when the reply is built.
         let has_cached_json = shared.is_encoded(plain_form(slot, layout));
         let pieces_to_encode = if has_cached_json {
             Vec::new()
@@ -382,8 +384,8 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// Calls `then` with the rows of the query result, or with `T::default()` if it has none, as
-    /// for a request with `?peer`.
+    /// Calls `then` with the rows of the query result, or with `T::default()` if it has none. A
+    /// request with `?peer` gets no rows, because cluster peering is not supported.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
         match (self.rows)(&shared.answer().body) {
             Some(rows) => then(rows),

@@ -82,7 +82,8 @@ fn position_after(batch: &Batch, change: &Change, next: Option<&Change>) -> Posi
     }
 }
 
-/// Encodes an event that carries no change, and only tells the reader its position.
+/// Encodes a `bookmark` event. It carries no change, and only tells the client how far it has got
+/// in the stream of changes, so that it can resume from there.
 pub fn bookmark(position: Position, contact: Contact) -> Vec<u8> {
     let mut out = Vec::new();
     put_position(&mut out, "bookmark", position, contact);
@@ -188,8 +189,9 @@ fn put_position(out: &mut Vec<u8>, name: &str, position: Position, contact: Cont
     put_event(out, name, Some(&id(position)), &data);
 }
 
-/// Writes the event for one change. `position` becomes the event id, and is `None` for the rows of
-/// a snapshot.
+/// Writes the server-sent event for one change. The event id is `position`, from which a client can
+/// resume the stream. When all current rows are sent (a snapshot), each row is passed here as a
+/// change without a position.
 fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, values: Values) {
     let Some(row) = change.after.as_ref().or(change.before.as_ref()) else {
         return;
@@ -221,7 +223,8 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
 /// How an event identifies its row. `node` and `service` are empty if the row has none.
 #[derive(Default)]
 struct RowLabel {
-    /// The name of the event, which is the kind of the row.
+    /// The `event:` field of the server-sent event. It names the kind of data that has changed,
+    /// such as `key` or `node`.
     event: &'static str,
     node: String,
     name: String,

@@ -71,8 +71,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query = FeedQuery {
         topics,
         after,
-        // This is true only when a client agent follows the feed to fill its cache. Its batches
-        // then also carry the index to report to blocking queries.
+        // This stream of changes goes to an HTTP client. The flag is only for a client agent that
+        // reads changes to fill its own cache.
         is_for_view: false,
     };
     let first_batch = feed_streams::read(&*api.cluster, query.clone(), read).await?;
@@ -162,7 +162,8 @@ impl Feed {
                 batch = reader.next() => Some(batch?),
             };
             let Some(batch) = batch else {
-                // The bookmark timer fired before a batch arrived.
+                // No changes have arrived, and the periodic `bookmark` event is due. It tells the
+                // client from where it can resume the stream.
                 self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
                 let bookmark = events::bookmark(reader.position(), self.api.cluster.contact());
                 return Ok(Some(bookmark.into()));
@@ -239,14 +240,15 @@ impl Feed {
                 part.into()
             }
         };
-        // A part ends only when it is full or the batch is used up. So nothing is pending after an
-        // empty part.
+        // Encoding stops only when `part` is full or no changes are left to send. So an empty
+        // `part` means that everything has been sent.
         (!part.is_empty()).then_some(part)
     }
 }
 
-/// Encodes a batch of changes as server-sent events in one buffer. The batch must not be a
-/// snapshot.
+/// Encodes a batch of changes as server-sent events in one buffer. Do not pass a snapshot (a batch
+/// of all current rows): its last event reports the last contact with the leader, which this
+/// function does not know.
 fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     // `events::part` takes the time since the leader's last message, but uses it only for a
     // snapshot. This batch is not a snapshot, so a default value will do.

@@ -20,7 +20,8 @@ use tribune_state::{Caller, Index, Key, NodeName, Permissions, query};
 
 use super::common::{number, target};
 
-/// The index that stands for the newest values of the keys.
+/// The index to ask for if a request has no `applied=<index>`. It means that a node counts as up to
+/// date only if it has the newest values of the requested KV keys.
 const NEWEST_INDEX: u64 = u64::MAX;
 
 /// Reports, for each node that copies these KV keys to files or programs, whether the node is up to

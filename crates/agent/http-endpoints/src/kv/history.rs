@@ -243,8 +243,9 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::History(HistoryCommand::Purge(target));
     let written = common::propose(&api, command, &write).await?;
 
-    // Read the history after the purge, to name the purged keys in the audit log. `read_before`
-    // only supplies the write's datacenter and token.
+    // Name the purged keys in the audit log. A purge erases only the values, so the history still
+    // lists each version, marked as purged. Despite its name, `read_before` just builds a read with
+    // the write's datacenter and token.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster

@@ -38,8 +38,8 @@ const WRITTEN_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The size limit of the status that a program such as `tribune sync` reports to its agent. The
 /// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
-/// The size limit of a program's status as JSON, which is larger than the binary encoding that
-/// `STATUS_BYTES_MAX` applies to.
+/// The size limit of the JSON in which a program such as `tribune sync` reports which KV values it
+/// has applied. `STATUS_BYTES_MAX` limits the same report in its smaller binary encoding.
 const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 
 /// Returns the values that this node should use for the KV keys under a prefix. They can differ
@@ -104,8 +104,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let (rollouts_index, rollouts) = match rollouts_result {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
-        // The rollouts are unknown, so respond with only the stored keys. Those are safe for any
-        // node, because a rollout stores its values only once all nodes may use them.
+        // The staged rollouts (writes that reach the nodes in steps) could not be read, so respond
+        // with only the values in the KV store. Those are safe for any node, because a rollout
+        // writes to the store only once all nodes may use its values.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => {
             (UNKNOWN_ROLLOUTS_INDEX, NodeSteps::default())
         }
@@ -117,9 +118,10 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // The origin identifies the cluster that the keys come from. When a key disappears, the client
     // compares it with the previous origin, to tell a deletion from a rebuilt or restored cluster.
     let origin = match origin_result {
-        // An older server does not report an origin at all.
+        // A server with an older version of Tribune cannot say which cluster the keys come from.
         Err(ClusterError::UnknownRequest) => None,
-        // The default origin, with an empty cluster id, means "unknown for this read".
+        // The query for the cluster's id has failed, so respond with an empty id. The client then
+        // does not take a missing key for deleted until a later response has the id.
         Err(_) => Some(KeysOrigin::default()),
         // `found` holds the cluster's id, and also the first key under the prefix. It was read
         // separately from `stored_rows`, and the cluster could have been rebuilt between the two
@@ -131,7 +133,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if last_applied_entry.0 == 0 {
         return Err(keys_not_here_yet());
     }
-    // `apply` returns `None` if the stored keys still lack the values of a finished rollout.
+    // Put the values of unfinished staged rollouts on top of the keys from the KV store. This fails
+    // if `stored_rows` is so stale that it lacks the values that a finished rollout has written,
+    // because the node would then go back to the old values.
     let (version, rows) = rollouts
         .apply(stored.index, &stored_rows)
         .ok_or_else(keys_not_here_yet)?;
@@ -168,8 +172,9 @@ fn keys_not_here_yet() -> HttpError {
     )
 }
 
-/// Makes a read of the stored keys wait until they include the values of the finished rollouts. The
-/// node may already use those values, and a stale read must not take it back to the old ones.
+/// Makes a read of the KV store wait until it includes the values that finished staged rollouts
+/// have written. A rollout gives its values to nodes before it writes them to the store. So this
+/// node may already use them, and a stale read must not take it back to the old ones.
 fn wait_for_finished(rollouts: &NodeSteps) -> Wait {
     // A `Wait` blocks until its index is exceeded, so subtract 1.
     let last_outdated_index = Index(rollouts.keys_index_min.0.saturating_sub(1));

@@ -44,8 +44,8 @@ const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
-/// The longest key in a push, equal to the longest path on Linux. Reads take the key in the URL, so
-/// a push must not store one that is too long for any URL.
+/// The longest key that `/v1/kv-push/` accepts in its body. A key is read by putting it in a URL,
+/// so it must not be too long for one. This limit still allows any Linux file path as a key.
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
@@ -82,7 +82,8 @@ impl Push {
             call.notes.name(label, &edit.key);
         }
         let edits = validate_edits(api, sent)?;
-        // The steps of a staged rollout depend on the nodes, so planning reads from the cluster.
+        // A staged rollout gives the new values to a few nodes at a time. To assign the nodes to
+        // its steps, `plan` asks the cluster which nodes use these keys.
         let plan = match rollout {
             Some(rollout) => Some(Arc::new(rollout.plan(api, &write, &prefix, &edits).await?)),
             None => None,
@@ -370,7 +371,8 @@ impl RolloutParams {
             return Err(HttpError::new(StatusCode::FORBIDDEN, message));
         }
 
-        // Select the live nodes that match the filter and sync a changed key.
+        // Select the nodes for the rollout. Each must be alive, must match the request's filter,
+        // and must be copying at least one of the changed keys to its local files or programs.
         let selected = followers.iter().filter(|follower| {
             !follower.is_down
                 && follower.prefixes.keys().any(contains_change)

@@ -129,7 +129,8 @@ impl Declarations<'_> {
             if repeats_previous {
                 continue;
             }
-            // With port 0, the plan has no listener for incoming calls, which do not matter here.
+            // Only the proxy's outgoing calls matter here. Setting its port to 0 saves computing a
+            // listener for incoming calls.
             let proxy = Registration { port: 0, ..proxy };
             self.add_calls_of(&proxy, inputs, selected, &mut declared, memory)?;
         }
@@ -162,7 +163,8 @@ impl Declarations<'_> {
         Ok(())
     }
 
-    /// Returns the pair for calls from the service behind `proxy` to `destination` in `datacenter`.
+    /// Returns the caller and the callee, as a `Pair`, for calls from the service behind `proxy` to
+    /// `destination` in `datacenter`.
     fn pair_of(&self, proxy: &Registration, destination: &str, datacenter: &str) -> Pair {
         let is_local = datacenter.eq_ignore_ascii_case(self.datacenter);
         Pair {

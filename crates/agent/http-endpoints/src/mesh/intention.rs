@@ -283,8 +283,8 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Estimates the memory for a matching intention that adds `json_bytes` to the response.
 fn match_bytes(intention: &Intention, json_bytes: usize) -> usize {
     let decoded_bytes = size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
-    // Count twice the size, because the decoded intention and its JSON are each kept in a growing
-    // vector that may be half empty.
+    // The decoded intention and its JSON are each kept in a growing vector that may be half empty,
+    // so they can occupy twice their size in memory.
     2 * (decoded_bytes + json_bytes)
 }
 

@@ -45,8 +45,8 @@ const FORMAT_WITH_CONFIRMATIONS: u32 = 3;
 /// the newest version of the update format that the proxy understands. `running` means that the
 /// proxy is reconnecting.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    // The updates include the service's certificate and key, so they must not get around a block
-    // of the certificate route.
+    // This route sends the proxy its service's certificate and private key. So refuse the request
+    // if the operator has blocked the usual route for certificates with `block_endpoints`.
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(FORMAT_DEFAULT);
     let uses_default_token = call.caller == api.security.access.default_token();
@@ -204,8 +204,9 @@ pub(crate) async fn add_defaults(
     )
     .await
     else {
-        // The defaults could not be read. Report a possible change after a pause, so that a caller
-        // that waits for one tries again.
+        // The configuration entries with the proxy's defaults could not be read. The caller reads
+        // them again when the returned task completes, so return a task that completes after a
+        // pause.
         return boxed(sleep(DEFAULTS_WAIT_MAX));
     };
     if !entries.is_empty() {

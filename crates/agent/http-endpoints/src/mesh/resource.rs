@@ -20,7 +20,7 @@ use tribune_state::config_entry::EntryQuery;
 use super::config::warn;
 use super::{Entries, reply, sent, write};
 
-/// The body of a request that writes a resource.
+/// The body of a request that writes a list of exported services through Consul's resource API.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ResourceWrite {

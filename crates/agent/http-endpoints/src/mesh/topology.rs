@@ -109,7 +109,8 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     Ok(meta.put(memory.json(&topology)?))
 }
 
-/// Requires the parameter `kind` to be one of `KINDS`. The response does not depend on its value.
+/// Requires the parameter `kind` to be one of `KINDS`. Tribune does not use the value, but rejects
+/// a missing or unknown one because Consul does.
 fn check_kind(call: &Call) -> Result<(), HttpError> {
     let kind = call.params.find("kind");
     let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;

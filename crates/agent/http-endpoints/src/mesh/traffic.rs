@@ -110,8 +110,9 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     remove_hidden(&mut pairs, &filter);
     let redirected_callers = routed_callers(declared.via, &filter);
 
-    // Reported pairs may name services that the first catalog read did not cover. So read the
-    // instances and sidecars of all services in `pairs`, and use only that result from here on.
+    // So far, the catalog was read only for the calls that the configuration declares. Proxies may
+    // have reported calls between other services too. So read the instances and sidecars of all
+    // services in `pairs`, and use only that result from here on.
     let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
@@ -159,14 +160,16 @@ pub async fn list(api: Arc<Api>, request: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-/// Estimates the memory that a pair takes in the response, with its history of the last hour.
+/// Estimates the memory that the statistics of calls from one service to another take in the
+/// response, including their history of the last hour.
 fn estimated_bytes(calls: &PairCalls) -> usize {
     let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
     PAIR_BYTES + points * POINT_BYTES
 }
 
-/// Removes the pairs whose destination's intentions the API client may not read. The destination
-/// `*` is kept: it is not a service, but an overflow entry, which `remove_overflow` handles.
+/// Removes each pair of a calling and a called service if the API client may not read the called
+/// service's intentions. The destination `*` is kept, because it is not a service. It stands for
+/// the calls that did not fit into the statistics, and `remove_overflow` handles it.
 fn remove_hidden(pairs: &mut SortedMap<Pair, Evidence>, filter: &RowFilter<'_>) {
     pairs.retain(|Pair { destination, .. }, _| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
@@ -319,8 +322,8 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     PairCalls {
         destination,
         source,
-        // Older versions of Tribune count calls only at the called service's proxy, so that proxy
-        // has reported these calls.
+        // This function converts call counts from older versions of Tribune. Those versions count a
+        // call only at the called service's proxy, so that proxy has seen every counted call.
         is_received: true,
         was_allowed,
         minute,
@@ -433,8 +436,8 @@ fn group_by_service<'a>(
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
-        // Only HTTP calls have latencies, so calls without them may be plain TCP. `may_be_tcp` is
-        // false for calls to another datacenter, because their latencies are not reported here.
+        // Collect the failing calls that may be plain TCP instead of HTTP. The loop below looks up
+        // the protocol of each called service, which helps to explain the failure.
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
             let destination = ServiceName::from(pair.destination.as_str()).folded();
             by_destination

@@ -205,7 +205,9 @@ async fn obstacles(
     };
     check_leader(&remote_api).await?;
 
-    // List the remote datacenter's gossip keys, to check that its agents can apply the key change.
+    // List the gossip keys of the remote datacenter's agents. The list shows whether the change
+    // would fail there: an agent cannot switch to a key that it lacks, or remove the key that it
+    // uses.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
@@ -217,14 +219,15 @@ async fn obstacles(
         return Ok(NO_OBSTACLES);
     };
     let obstacles = listed.obstacles(request.action, request.key.expose());
-    // A datacenter that could not even list its keys blocks the key change, whatever permissions
-    // the caller has there.
+    // If the datacenter could not even list its keys, block the key change. Do not go on to the
+    // check below, which ignores a datacenter where the caller lacks `keyring:write`.
     let is_failing = listed.report.is_err();
     if obstacles.is_empty() || is_failing {
         return Ok(obstacles);
     }
-    // If the caller's token lacks `keyring:write` in the remote datacenter, the key change skips
-    // that datacenter. It then does not matter that its agents could not apply the change.
+    // Some agents in the remote datacenter could not apply the key change. That does not matter if
+    // the caller's token lacks `keyring:write` there, because their keys are then left unchanged
+    // anyway.
     let permissions = remote_api
         .cluster
         .permissions(caller.clone(), Consistency::Stale)
@@ -255,8 +258,9 @@ async fn cut_off_servers(
         // change, so block the change.
         return Err(ClusterError::UnknownRequest.into());
     };
-    // The `Link::Key` test connects to a server's RPC port. It therefore reaches a running server
-    // even if that server's WAN gossip port is unreachable.
+    // Find the servers that are in fact running, although gossip may consider them dead. Among the
+    // connection tests in `tests`, those of the kind `Link::Key` show this, because they use a
+    // server's RPC port instead of its gossip port.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
@@ -286,7 +290,7 @@ async fn check_leader(api: &Api) -> Result<(), HttpError> {
         .await
     {
         Ok(CallOutcome::Report(report)) if !report.has_leader => ClusterError::NoLeader,
-        // A server that is too old to report its status gets the benefit of the doubt.
+        // If the server is too old to report its status, assume that its datacenter has a leader.
         Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(()),
         Err(error) => error,
     };

@@ -249,8 +249,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     // After a full or ACL restore, tell the agents to register their services again.
     if !is_keys_only {
         if api.membership.is_remote {
-            // The request has `?dc=`. The agents of that datacenter are not in our gossip pool, so
-            // one of its servers has to send the event.
+            // The snapshot was restored in another datacenter (`?dc=`), whose agents are not in our
+            // gossip pool. So ask a server there to gossip the event that makes them register their
+            // services again.
             let announce = ServerCall::SendEvent {
                 name: resync::EVENT.into(),
                 payload: Vec::new(),

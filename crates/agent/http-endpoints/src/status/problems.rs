@@ -25,8 +25,8 @@ use tribune_state::{Caller, query};
 /// How long to wait for a server's diagnosis. This leaves a client agent enough time to give up on
 /// a server that hangs, and to ask another, which may in turn need a moment to reach the leader.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
-/// How long a client agent waits for a diagnosis if it has no connection to a server yet. After
-/// that, it reports that no server answers.
+/// How long a client agent that has no connection to a server yet waits for one to connect and list
+/// the datacenter's problems. After that, the agent reports that no server answers.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -191,8 +191,8 @@ impl<'a> TargetSource<'a> {
             .find(|port| self.is_chosen(port));
         match (service_port, self.chosen_port) {
             (Some(service_port), _) => translate(service_port),
-            // The annotation `service-port` selects none of the service's ports. A number is then
-            // registered unchanged, and a name yields `None`.
+            // The annotation `service-port` matches none of the service's ports. If it holds a
+            // number, register that number as the port. If it holds a name, return `None`.
             (None, Some(_)) => self.chosen_number(),
             // The annotation `service-port` is not set, so the search above would have taken the
             // first port. It found none, so the service has no ports.

@@ -109,7 +109,8 @@ impl<'a> DesiredCatalog<'a> {
                 .is_some_and(|name| self.waiting_for_nodes.contains(&name))
     }
 
-    /// True if the instance is from this cluster, and from a namespace that this sync follows.
+    /// True if the catalog instance was registered from this Kubernetes cluster, and from one of
+    /// the namespaces that are configured to be synced.
     pub fn owns(&self, instance: &Instance) -> bool {
         let namespaces = &self.options.namespaces;
         let is_followed =
@@ -155,8 +156,9 @@ impl<'a> DesiredCatalog<'a> {
             return;
         };
 
-        // If an annotation is invalid, there is no template. The loop then registers nothing, and
-        // only keeps the service's existing instances from being deregistered.
+        // The template holds the fields that all instances of this service share. It cannot be
+        // built if an annotation is invalid. The loop below then registers nothing, and only keeps
+        // the service's existing instances from being deregistered.
         let template_or_error =
             sync_annotation.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;

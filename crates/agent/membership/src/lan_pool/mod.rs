@@ -127,8 +127,9 @@ impl LanPool {
         if let Some(value) = cluster.value() {
             own_tags.insert(cluster_identity::CLUSTER.to_owned(), value);
         }
-        // Consul's agents can join only a pool without a gossip label. In such a pool, they must
-        // not mistake this agent for one of their servers.
+        // Consul's agents can join a pool that has no gossip label, and send requests to any member
+        // with the tag `role=consul`. So even a server starts without that tag, until it is ready
+        // for them.
         if config.join.label.is_empty() && sockets.is_some() {
             consul_agents::hide(&mut own_tags, config);
         }
@@ -447,7 +448,8 @@ impl LanPool {
     pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
         let Some(gossip) = &self.gossip else { return };
         while servers.changed().await.is_ok() {
-            // `servers` holds `None` only until its first change, so this is a server's address.
+            // The address of the server whose gossip tags are outdated. It is never `None` here:
+            // that is only the channel's initial value, and the loop has waited for a change.
             let server = *servers.borrow_and_update();
             let members = self.members();
             if let Some(member) = members

@@ -193,7 +193,8 @@ fn pack(folder: &Path, name: &Path, to: &Path) -> io::Result<()> {
     archive.append_dir_all(name.file_name().unwrap_or_default(), folder)?;
     let encoder = archive.into_inner()?;
     let file = encoder.finish()?;
-    // Until here, an error deletes the incomplete file.
+    // `file` deletes itself when it is dropped, so an error above leaves no incomplete archive
+    // behind. The archive is complete, so keep it.
     file.keep()?;
     Ok(())
 }

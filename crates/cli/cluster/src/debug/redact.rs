@@ -52,11 +52,13 @@ pub fn routes(answer: &[u8]) -> String {
 fn condition_regex() -> Result<Regex, regex_lite::Error> {
     // One character of a JSON string: an escape, or anything but a quote or a backslash.
     const JSON_CHAR: &str = r#"(?:\\.|[^"\\])"#;
-    // A quote in a condition, which JSON writes as the two characters `\"`.
+    // The text to redact is a condition such as `header NAME is "VALUE"`, inside a JSON string.
+    // This matches a quote in it, which JSON writes as the two characters `\"`.
     const JSON_QUOTE: &str = r#"\\""#;
     // A backslash in a condition, which JSON writes as the two characters `\\`.
     const JSON_BACKSLASH: &str = r"\\\\";
-    // Any other character of a condition: a JSON escape such as `\n`, or an unescaped character.
+    // Matches one character of the text to redact that is neither a quote nor a backslash. JSON
+    // writes it as an escape such as `\n`, or unescaped.
     const PLAIN_CHAR: &str = r#"\\[^"\\]|[^"\\]"#;
 
     let subject = format!("(?:header|parameter) {JSON_CHAR}*?");

@@ -132,7 +132,8 @@ fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failu
     Ok(())
 }
 
-/// Shows the differing rows of the datacenter that `-datacenter` names, or else of each datacenter.
+/// Shows the replicated rows in which a datacenter differs from the one that it replicates. This
+/// covers every datacenter, unless `-datacenter` names one.
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let error_prefix = "Error listing the differences";

@@ -99,7 +99,8 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Formats a table of the datacenters, followed by a table of their copies if there are any.
+/// Formats a table of the datacenters. If any of them replicate data from another datacenter, a
+/// second table shows the state of that replication.
 fn tables(statuses: &[DatacenterStatus]) -> String {
     let primaries: SortedSet<_> = statuses.iter().filter_map(primary_of).collect();
     let is_primary_disputed = primaries.len() > 1;

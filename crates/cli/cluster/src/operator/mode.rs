@@ -120,8 +120,8 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
                  writes since this cluster was paused, add -force",
             ));
         }
-        // The cluster may have restored a recent backup of Consul's data. But if Consul's servers
-        // are still in the gossip pool, they may have accepted writes since that backup.
+        // Refuse to start serving while Consul's servers are in the gossip pool. Even if this
+        // cluster has restored a recent backup of their data, they may have accepted writes since.
         _ if has_consul_servers => "Consul's servers in its gossip pool may have newer data",
         _ => return Ok(()),
     };

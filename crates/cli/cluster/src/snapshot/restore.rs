@@ -317,8 +317,9 @@ fn warn_of_copies(
     let Some(changes) = &report.tokens else {
         return Ok(());
     };
-    // Tokens are replicated only from the primary datacenter, so a restore in a secondary one needs
-    // no warning.
+    // The warning below says that removed tokens keep working in datacenters that replicate them
+    // from this one. Tokens are replicated only from the primary datacenter, so skip the warning in
+    // a secondary one.
     let is_secondary = changes.copied_from.is_some();
     if changes.removed.is_empty() || is_secondary {
         return Ok(());

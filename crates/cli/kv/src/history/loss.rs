@@ -91,7 +91,9 @@ pub(crate) fn of_new_limits(
         .collect();
     let exempt_bytes: u64 = prefix_rules.iter().map(|rule| rule.used_bytes).sum();
     let is_stricter = changes_max.is_some() || age_max.is_some();
-    // `current.used_bytes` is the size of the whole history, including the exempt prefixes.
+    // Check whether the global limits on number and age apply to any version at all.
+    // `current.used_bytes` is the size of the whole history, and `exempt_bytes` is the part under
+    // prefixes that have their own limits.
     let has_affected_versions = current.used_bytes > exempt_bytes;
     if !is_stricter || !has_affected_versions {
         return None;
@@ -138,8 +140,8 @@ fn search_history(
     if is_found {
         return Some(Loss::Certain);
     }
-    // Finding nothing is trustworthy only if the search saw at least one version. Without an ACL
-    // token, the servers may hide the keys without saying so.
+    // The search found no version that the new limits would delete. Trust that only if it saw any
+    // versions at all: without an ACL token, the servers may hide the keys without saying so.
     let has_seen_versions = !changes_by_key.is_empty();
     if has_seen_versions {
         None
@@ -178,8 +180,9 @@ fn has_version(
         let newest_index = versions.first()?.index;
         let oldest_index = versions.last()?.index;
         if newest_index == oldest_index {
-            // A single write fills the whole page. Its versions share one index, so we cannot ask
-            // for those that did not fit, and have to continue with older writes.
+            // One write has changed so many keys that their versions fill the whole page. Pages are
+            // requested by index, and those versions all have the same one. So we cannot ask for
+            // any that did not fit, and have to continue with older writes.
             may_have_skipped = true;
             before = oldest_index;
         } else {

@@ -22,8 +22,8 @@ use crate::requests::{KV, Params, Requests};
 const BURST_KEPT: usize = 5;
 /// How many of the newest history entries are searched for gaps and for an earlier `kv undo`.
 const RECENT_MAX: usize = 100;
-/// How many changes `unseen_older_state` examines in search of an older state of the keys that it
-/// can suggest for `kv undo -index`.
+/// If the last change to a key or prefix was itself an undo, the CLI suggests an older index to
+/// pass to `kv undo -index`. It looks back through at most this many changes to find one.
 const STEPS_BACK_MAX: usize = 16;
 
 /// Returns the index at which the keys are as they were just before the change at `change_index`.

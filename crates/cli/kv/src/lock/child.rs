@@ -212,7 +212,8 @@ fn kill_time_after_loss(deadline: Duration) -> Instant {
     Instant::now() + time_left.min(STOP_TIME_AFTER_LOSS)
 }
 
-/// Says how the program ended, in the case that this process has not noticed a loss of the lock.
+/// Works out from its exit status why the program ended. The caller has already handled a loss of
+/// the lock that it noticed, but the lock may also have expired while this process was suspended.
 fn end_from_status(status: io::Result<ExitStatus>, deadline: &dyn Fn() -> Duration) -> ProgramEnd {
     match status {
         Ok(status) if status.success() => ProgramEnd::Succeeded,

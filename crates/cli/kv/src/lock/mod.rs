@@ -273,8 +273,9 @@ impl LockRequest {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
             biased;
-            // While we compete, `follow` remembers each holder whose key is deleted, so that we can
-            // wait below until its program has stopped.
+            // If someone deletes the lock's key while we wait for the lock, the holder loses the
+            // lock, but may still be running its command. `follow` records such holders, so that we
+            // can wait below for their commands to stop before we start ours.
             never = evicted.follow(self) => match never {},
             holding = self.compete(signals) => holding?,
         };

@@ -128,8 +128,9 @@ impl Semaphore {
     /// Until then, it could still be running the program that the semaphore protects.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // A holder whose session exists may still be running its program. The lock-delay check
-            // below does not cover this case, because deleting a key by hand starts no lock-delay.
+            // This holder's own key is gone. If its session still exists, someone has deleted the
+            // key by hand, and the holder may still be running its program. Skip it here: the check
+            // below waits only for a lock-delay, and a deletion starts none.
             if may_session_be_alive(request, &holder).await {
                 continue;
             }

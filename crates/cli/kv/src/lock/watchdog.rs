@@ -162,8 +162,8 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
     let mut connection = tokio::net::UnixStream::from_std(connection)?;
     let processes = Processes::of_group(group);
     if let Some(adoption) = &adoption {
-        // This only turns the tracking on. Detached processes are looked up when a signal is sent,
-        // so those that detach later are covered too.
+        // Also stop the daemons that the supervised program starts outside of its process group.
+        // They are looked up each time a signal is sent, so this includes daemons that start later.
         processes.include_detached(adoption);
     }
     loop {

@@ -181,7 +181,8 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         if is_dry_run {
             return Ok(());
         }
-        // Nothing is written, or staged. The nodes may still lack the values of an earlier write.
+        // The keys already match the files, so there is nothing to write. `-wait` still waits for
+        // the nodes, because they may not have applied those values yet.
         return wait_if_asked(console, flags, &requests, &prefix, NEWEST_VALUES, values);
     }
     if is_dry_run {
@@ -293,7 +294,9 @@ fn follow_staged_push(
     }
     steps::follow(console, requests, prefix, push_id)?;
     if flags.bool("all-datacenters") {
-        // The keys were written by the push's last step, so `begun` does not have their index.
+        // `begun` has the index at which the staged push began, but the keys were written later, by
+        // its last step. That index is not known here, so wait until the nodes have the newest
+        // values.
         wait_for_nodes(console, flags, requests, prefix, NEWEST_VALUES)?;
     }
     require_keys_match(requests, prefix, values, flags.bool("delete"))
@@ -569,8 +572,9 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if keys.is_empty() {
         return Err(failure(format!("No key exists below: {prefix}")));
     }
-    // The servers leave out the keys that the token may not read. `-delete` would take those keys
-    // for deleted, and remove their files.
+    // `kv pull -delete` removes each local file that has no matching key. The servers leave out the
+    // keys that the token may not read, so their files would be removed by mistake. Require read
+    // access to the whole prefix to prevent that.
     if flags.bool("delete") {
         requests.require_read(&prefix)?;
     }
@@ -585,7 +589,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Files::new()
     };
-    // With `-delete`, each local file is deleted unless the KV store has a matching key.
+    // `kv pull -delete` deletes each local file that has no matching key in the KV store.
     let deletable: BTreeSet<String> = if flags.bool("delete") {
         files.keys().cloned().collect()
     } else {

@@ -156,8 +156,9 @@ fn show_nodes(console: &mut Console, requests: &Requests, rollout: &Rollout) {
     if !console.is_terminal() {
         return;
     }
-    // The servers recognize the new values by the rollout's id until its last step writes them to
-    // the KV store, and from then on by the index of that write.
+    // To ask which nodes have the new values, we must identify those values. Until its last step,
+    // only the rollout holds them, so we use its id. That step writes them to the KV store, and
+    // from then on we use the index of that write.
     let is_written = rollout.written > 0;
     let goal = if is_written {
         Goal::Index(rollout.written)

@@ -142,7 +142,8 @@ enum AfterUpdate {
     Exit,
 }
 
-/// The values for `Runner::variables` and `Runner::held` that result from the latest keys.
+/// The environment variables for the child program, computed from the latest KV keys. `held`
+/// records the names of those keys and the cluster that they came from.
 struct NewValues {
     variables: Variables,
     held: HashMap<String, HeldKeys>,
@@ -162,11 +163,12 @@ struct Runner<'a> {
     stop_timeout: Duration,
     /// `None` before the first start, and briefly during a restart or at the end.
     program: Option<Program>,
-    /// The environment variables, by name, with which the child program was last started or for
-    /// which it was last sent the signal from `-signal`.
+    /// The environment variables, by name, as of the last change that was handled by starting the
+    /// child program or by sending it the signal from `-signal`.
     variables: Variables,
-    /// For each prefix, the names of the keys from which `variables` was computed, and the cluster
-    /// that they came from. They tell a deleted key from one that a rebuilt cluster has lost.
+    /// For each prefix, the names of the keys from which `variables` was computed, and the id of
+    /// the cluster that they came from. If a key later disappears and the id has changed, the
+    /// cluster was set up anew, and the key may have been lost rather than deleted.
     held: HashMap<String, HeldKeys>,
     /// True during the first `-interval` after the child program starts. Bad KV values may make the
     /// program exit at once, so they are reported to the agent as applied only after this time.
@@ -427,7 +429,8 @@ impl Runner<'_> {
         // Tell the operator if the cluster seems to have lost a key. The other error,
         // `LostKey::Unconfirmed`, only lasts until a server answers, so it is not printed.
         if let Err(why @ LostKey::Lost(_)) = &held {
-            // `why` ends by asking the operator to restore the keys, which "until then" refers to.
+            // The message in `why` ends by asking the operator to restore the lost KV keys. The
+            // words "until then" below depend on that ending.
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"
             );
@@ -480,8 +483,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Records a failure after which no child program is running, so that the statuses for the
-    /// agent say that no values are in use.
+    /// Records a failure that has left no child program running. The next report to the agent then
+    /// says that this process is not using any version of the KV keys.
     fn record_no_program(&mut self, why: &str) {
         self.record_failure(why);
         for status in &mut self.statuses {

@@ -55,8 +55,9 @@ impl Leaves {
         }
     }
 
-    /// Turns each path into a key below `stem`. Fails if a part of a key is empty or starts with a
-    /// dot.
+    /// Turns each value of the parsed file into a KV pair. The key is `stem` (the file's name
+    /// without its extension) followed by the value's path within the file, such as `app/db/host`.
+    /// Fails if a part of a key is empty or starts with a dot.
     fn into_keys(self, stem: &str) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
         let mut keys = Vec::new();
         for (path, value) in self.all {

@@ -77,7 +77,8 @@ pub(super) fn has_several_documents(text: &str) -> bool {
     let mut previous_first_char = None;
     for line in text.split('\n') {
         let first_char = line.trim_start_matches(BLANKS).chars().next();
-        // A separator is part of a comment if the line above begins with the same `#` or `!`.
+        // A line `#---` or `!---` separates two documents in the file. But if the line above begins
+        // with the same `#` or `!`, it only continues that comment.
         let continues_comment = previous_first_char == first_char;
         let is_separator = matches!(line.trim_end(), "#---" | "!---") && !continues_comment;
         if is_separator && has_seen_property {

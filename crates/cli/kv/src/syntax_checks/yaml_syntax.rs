@@ -17,8 +17,9 @@ use tribune_yaml::Parser;
 /// a *repair*. A file of any size is allowed this many repairs. A longer file is allowed one per
 /// line, as far as [`PARSED_BYTES_MAX`] permits.
 const REPAIRS_MIN: usize = 256;
-/// Limits the total bytes that are parsed for one YAML file, because the whole file is parsed again
-/// after each repair. The first `REPAIRS_MIN` repairs are allowed even beyond this limit.
+/// Limits the total bytes that are parsed for one YAML file. Where our parser rejects text that
+/// libyaml accepts, we rewrite that text (a *repair*) and parse the whole file again. The first
+/// `REPAIRS_MIN` repairs are allowed even beyond this limit.
 const PARSED_BYTES_MAX: usize = 128 << 20;
 /// The deepest nesting of maps and lists that the parser accepts. This bounds its memory use.
 const NESTING_MAX: usize = 10_000;
@@ -47,7 +48,9 @@ impl ValidYaml<'_> {
             text = Cow::Owned(repair(&text, &error).ok_or(error)?);
             repairs_left -= 1;
         }
-        // The private-use characters that the original lacks are placeholders from `repair`.
+        // The loop above may have replaced characters that the parser rejects with Unicode
+        // private-use characters. Collect those placeholders, so that they can be turned back after
+        // parsing.
         let placeholders = &private_characters(&text) - &private_characters(original);
         Ok(ValidYaml { text, placeholders })
     }
@@ -66,7 +69,8 @@ impl ValidYaml<'_> {
         })
     }
 
-    /// If `character` is a placeholder from a repair, returns the character that it stands for.
+    /// Characters that the YAML parser rejects were replaced with placeholders before parsing.
+    /// Returns the original if `character` is such a placeholder, and otherwise `character` itself.
     fn restore(&self, character: char) -> char {
         if self.placeholders.contains(&character) {
             unmask(character)
