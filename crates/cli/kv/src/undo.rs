@@ -233,8 +233,8 @@ fn without_history(
     let (pairs, _) = requests.list(prefix)?;
     let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
-    // `diffs` was computed from the history, so the keys in it have a history and do not belong in
-    // the result.
+    // We are looking for keys that have no history of earlier values. `diffs` was computed from
+    // that history, so a key in `diffs` is not one of them.
     for diff in diffs {
         keys.remove(&diff.key);
     }

@@ -143,7 +143,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Runs `watch -feed`. Its arguments name the data to follow, such as `service:web` or `kv:web/`.
 /// It prints the current state of that data, and then each change to it.
 fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    // With `-feed`, the arguments are topics instead of a program, so flags may follow them.
+    // Flag parsing normally stops at the first argument, which names a program to run with its own
+    // flags. With `-feed`, the arguments name data to watch instead, so parse the later flags too.
     let reparsed = flags.clone().with_later_flags(&COMMAND.all_flags());
     let flags = reparsed
         .as_ref()

@@ -82,8 +82,9 @@ struct Tally {
     /// The highest number of replies to any one keyring query, with keys or with errors. Either
     /// kind of reply proves contact, so at least this many members can reach the server.
     count_max: usize,
-    /// The names of the members that have answered a keyring query with the error `EMPTY_KEYRING`.
-    /// The server does not name the members that replied without an error.
+    /// The names of the members that have replied that their keyring is empty. Such a reply still
+    /// proves that the member can reach the server, and the names let us count distinct members
+    /// across several queries. The server names only members that reply with an error.
     names: BTreeSet<String>,
 }
 
@@ -97,8 +98,8 @@ impl Tally {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
         let count = self.count_max.max(self.names.len());
-        // Keep the variant of the latest keyring query. `Failures` suggests unencrypted gossip, for
-        // which `attempts_max` allows more queries.
+        // Return the total count in the same `Replies` variant as the latest query had, because the
+        // caller decides by the variant how often to repeat the query.
         match answer.replies {
             Replies::WithKeys(_) => Replies::WithKeys(count),
             Replies::Failures(_) => Replies::Failures(count),

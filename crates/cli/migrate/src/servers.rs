@@ -77,8 +77,9 @@ pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
         .collect_map()
 }
 
-/// Consul's servers that have failed in Tribune's gossip pool, except for those whose address a
-/// Tribune server has taken over.
+/// Returns the Consul servers that gossip lists as failed. A server is left out if a Tribune server
+/// has taken over its address, because a probe of that address would mistake the Tribune server for
+/// a running Consul server.
 pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
     failed
@@ -127,7 +128,8 @@ pub(crate) struct Requests {
     /// The word for the action in messages, such as "stop".
     verb: &'static str,
     /// The servers whose stop or start has been requested, so that each is requested only once. The
-    /// value is `None` if the shell command has ended, or if the operator acts by hand.
+    /// value is the running `script` for that server. It is `None` once the script has ended, or if
+    /// there is no script and the operator was asked to act by hand.
     requested: SortedMap<String, Option<RunningCommand>>,
 }
 
@@ -210,8 +212,9 @@ impl Requests {
         Ok(Some(listed(pending.keys())))
     }
 
-    /// Forgets the requests for the servers for which `is_done` is true, so that `ask` can stop a
-    /// server again if someone restarts it. A request is kept while its shell command still runs.
+    /// Forgets that a stop was requested for each server that has stopped, as reported by
+    /// `is_done`. If someone restarts the server, `ask` can then request its stop again. A server
+    /// is not forgotten while the operator's `-stop-command` is still running for it.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
         self.requested
             .retain(|name, running| running.is_some() || !is_done(name));

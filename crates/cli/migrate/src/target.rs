@@ -29,8 +29,9 @@ pub(crate) const FLAG: Flag = Flag::text(
 
 /// The pause before a request is repeated. A leader election lasts several such pauses.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait for Tribune to offer its servers to Consul's agents, once it accepts writes. A
-/// longer delay means that something prevents the offer, so waiting more would not help.
+/// How long to wait, once Tribune accepts writes, until one of its servers advertises itself by
+/// gossip as a server for Consul's agents. A longer delay means that something is wrong, so waiting
+/// more would not help.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A client for one of Tribune's servers.
@@ -39,7 +40,8 @@ pub(crate) struct Tribune {
     /// How long a failed request is retried, to outlast an election or a restart. Every request
     /// that this type sends is safe to repeat.
     retry_time_max: Duration,
-    /// How long to wait until one of Tribune's servers is offered to Consul's agents.
+    /// How long to wait until one of Tribune's servers advertises itself by gossip as a server for
+    /// Consul's agents.
     offer_time_max: Duration,
 }
 
@@ -236,7 +238,8 @@ impl Tribune {
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [
-            // Restore only if the cluster refuses other writes.
+            // Have the server reject the restore unless the cluster is in standby, where it refuses
+            // other writes. Otherwise the restore could overwrite clients' writes.
             ("standby", "true"),
             ("above", index.as_str()),
             // Skip the backup of Tribune's current data that a restore normally makes first.
@@ -301,8 +304,8 @@ impl Tribune {
     }
 }
 
-/// Returns true if at least one living Tribune server is offered to Consul's agents, so that they
-/// can send it requests.
+/// Returns true if Consul's agents treat at least one living Tribune server as one of their
+/// servers, and so can send it requests.
 pub(crate) fn is_offered(report: &ModeReport) -> bool {
     report
         .servers

@@ -103,7 +103,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct KnownInstances {
     selection: Arc<Selection>,
-    /// The error of the most recent query to the agent, if it failed.
+    /// The error of the most recent query for the service's instances, if that query failed.
     error: Option<Error>,
 }
 

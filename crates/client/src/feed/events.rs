@@ -82,8 +82,9 @@ impl<S: EventStream> EventReader<S> {
             }
         };
         if let Some(id) = &event.id {
-            // A `reset` event does not count as a success. Otherwise a snapshot that always fails
-            // after its first event would be retried without a growing backoff.
+            // A `reset` event only announces that the agent will send a full snapshot, so it does
+            // not count as a success. Otherwise a stream that always breaks during the snapshot
+            // would be retried without a growing backoff.
             if event.name != "reset" {
                 self.failures = 0;
             }

@@ -52,8 +52,8 @@ pub(super) struct LockSession {
     pub(super) lock: Lock,
     /// Renews the session in the background, and reports when it is lost.
     pub(super) alive: KeepAlive,
-    /// The runtime that destroys the session after a drop, which may happen on a thread without
-    /// one.
+    /// The Tokio runtime that destroys the session when this struct is dropped. We keep a handle
+    /// because the drop may happen on a thread that has no runtime.
     runtime: Handle,
     /// True once the session is destroyed, so that a drop has nothing to clean up.
     has_ended: bool,
@@ -211,8 +211,9 @@ async fn release_key_with_retries(
     time_max: Duration,
 ) -> Result<bool, Error> {
     match release_key(lock, session, time_max).await {
-        // Retry only if the agent has responded, so that a silent agent does not keep the caller
-        // waiting. Dropping the `LockSession` then retries in the background.
+        // Retry the release here only if the agent has responded, so that a silent agent does not
+        // keep the caller waiting. With a silent agent, the release is retried in the background
+        // once the `LockSession` is dropped.
         Err(error @ Error::Status { .. }) if error.is_transient() => {
             tokio::select! {
                 biased;

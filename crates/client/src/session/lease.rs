@@ -40,11 +40,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct Lease {
     /// The session's time to live, or zero if it has none.
     ttl: Duration,
-    /// How long the lease stays valid after the session was confirmed to be alive. It is normally
-    /// derived from the session's lock-delay.
+    /// How long the lease stays valid after the session was confirmed to be alive. It is normally a
+    /// little less than the session's lock-delay, during which nobody else can acquire the
+    /// session's locks even if the session ends. `lease_span` computes it.
     span: Duration,
-    /// How long the lease stays valid after the session was confirmed to be alive, if the session's
-    /// lock-delay is zero or negligible.
+    /// How long the program keeps relying on its session after the session was confirmed to be
+    /// alive, if the lock-delay is zero or negligible. Normally the lock-delay determines that
+    /// period, because it keeps other programs from taking over the locks of an ended session.
     fallback_span: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -142,8 +144,9 @@ fn lease_span(ttl: Duration, lock_delay: Duration, fallback_span: Duration) -> D
     let safe_span = if lock_delay < LOCK_DELAY_MIN {
         fallback_span
     } else {
-        // Report the session as lost a tenth of the lock-delay early. That gives the program time
-        // to stop its work before another one can acquire its locks.
+        // If the session has ended, other programs can acquire its locks once the lock-delay has
+        // passed. Report the session as lost a tenth of the delay before that, so that this program
+        // has time to stop its work.
         lock_delay - lock_delay / 10
     };
     if ttl.is_zero() {

@@ -84,7 +84,8 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let mut leaf = parse_for_role(leaf, role)?;
-    // webpki rejects a leaf that is marked as a CA, so remove that mark from its copy.
+    // Go and OpenSSL accept a leaf certificate that is marked as a CA, but webpki rejects it. To
+    // accept the same certificates as they do, remove the mark before passing the leaf to webpki.
     leaf.extensions
         .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
@@ -276,7 +277,9 @@ fn apply_root_constraints(
 /// copy to its original, because the signature is valid only for the original.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// Pairs of the signed portion of a certificate's copy, and the signed portion of its original.
+    /// webpki gets copies of certificates, stripped of the fields that it would reject. Each pair
+    /// holds the to-be-signed bytes of a copy, and those of the original, which the issuer has
+    /// really signed.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
     /// Set when a signature is checked against an RSA key that is too short. The signature
     /// algorithm itself rejects that key, but reports only an invalid signature. `verify` reads
@@ -295,8 +298,9 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// A signature algorithm for webpki that verifies a certificate's original bytes, because the
-/// issuer's signature does not match the modified copy that webpki sees.
+/// A signature algorithm for webpki that verifies a certificate's original bytes. This module
+/// removes the fields that webpki would reject before it passes a certificate on, so the issuer's
+/// signature does not match the bytes that webpki sees.
 #[derive(Debug)]
 struct OriginalBytesVerifier<'a> {
     algorithm: &'a dyn SignatureVerificationAlgorithm,

@@ -364,7 +364,8 @@ fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
     sync.failures = 0;
     sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
     sync.node_is_synced |= writes_node(&state.tokens, written);
-    // Forget the ACL tokens that were saved for deregistrations that are no longer queued.
+    // When a service or check is removed, the agent saves an ACL token with which to deregister it
+    // from the catalog. Forget that token once the deregistration has left the write queue.
     state
         .tokens
         .of_removed
@@ -405,7 +406,9 @@ fn on_denied(state: &mut State, sent: Vec<(QueuePosition, Item)>) {
         return on_item_denied(state, item);
     }
 
-    // It is unknown which item was denied, so all of them return to their old queue positions.
+    // ACLs have denied a catalog write of several services or checks, and we do not know which one
+    // was at fault. Put them all back in the queue, and halve the size of the next write to narrow
+    // it down.
     let sync = &mut state.sync;
     sync.items_max = sent.len() / 2;
     for (position, item) in sent {
@@ -420,7 +423,8 @@ fn on_item_denied(state: &mut State, item: &Item) {
     // If the denied write was a deregistration, forget the ACL token that was saved for it, so that
     // the next attempt falls back to the agent's default token.
     state.tokens.of_removed.remove(item);
-    // If this write was a periodic repeat, its denial has already been logged and recorded.
+    // The agent retries denied writes periodically, in case an operator has fixed the ACL policy.
+    // If this write was such a retry, the first denial has already been logged and recorded.
     let was_repeat = state.tokens.repeated.remove(item);
     if was_repeat {
         return;
@@ -502,7 +506,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         // ignore differences in services and checks that are not queued.
         differs.retain(|item| sync.is_queued(item));
     }
-    // These items are written even if the catalog looks correct, because the read may be outdated.
+    // Two kinds of services and checks are written even if the catalog seemed to have them right.
+    // One is those whose earlier write has failed, because that write may still be applied later.
+    // The other is those that changed locally while the catalog was being read.
     differs.extend(sync.uncertain.iter().cloned());
     differs.extend(changed_meanwhile);
     sync.queue_exactly(differs);
@@ -534,8 +540,9 @@ fn queue_node_first(state: &mut State) {
     if !has_own_token {
         return;
     }
-    // Ordinary queue positions start at 1. If the front is at position 0, an earlier call has
-    // already put the node there.
+    // Queue the write of this agent's node just ahead of the first queued write. Ordinary writes
+    // get positions from 1 upwards. So if the first position is 0, an earlier call of this function
+    // has already queued the node there.
     let Some(position) = first_position.checked_sub(1) else {
         return;
     };

@@ -48,7 +48,8 @@ pub(crate) struct SyncTokens {
     /// The permissions of the API request that is being carried out. `AgentCore::authorize` sets
     /// them, and `AgentCore::step` resets them after the request.
     pub of_request: Permissions,
-    /// The token of the latest catalog write. Anti-entropy sets it when it begins a write.
+    /// The ACL token for the catalog write that anti-entropy has most recently begun. The code that
+    /// sends the write to a server reads the token from here.
     pub of_write: Caller,
     /// The services, checks or node whose catalog writes the servers deny for lack of ACL
     /// permissions. The catalog keeps its previous version of them.
@@ -89,7 +90,9 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
         Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
     let token = registered_with.unwrap_or_else(|| {
-        // The item is the node, or has been removed from the agent.
+        // We are writing the node itself, or deregistering a removed service or check, so there is
+        // no registration to take a token from. Use the agent's own token, or else the token that
+        // was saved for the deregistration.
         let of_removed = state.tokens.of_removed.get(item);
         tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
     });
@@ -195,7 +198,8 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         _ => &Caller::Anonymous,
     };
     let caller = remover.or(&caller_of(state, &item));
-    // The agent's default token need not be saved, because `caller_of` falls back on it.
+    // Save the token for the later deregistration from the catalog. The agent's default token need
+    // not be saved, because it is used anyway if no other token is found.
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }

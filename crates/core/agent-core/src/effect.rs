@@ -101,8 +101,9 @@ pub enum Note {
         /// the service that the old check belonged to. It is empty if the old check belonged to the
         /// node.
         from: ServiceId,
-        /// The id of the service that the newly registered check belongs to. It is empty if that
-        /// check belongs to the node.
+        /// A check was registered with the same id as an existing check, and has replaced it. This
+        /// is the id of the service that the new check belongs to. It is empty if the new check
+        /// belongs to the node.
         by: ServiceId,
     },
     /// A check was registered again with another definition.

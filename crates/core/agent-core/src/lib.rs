@@ -94,7 +94,8 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// True if the request's changes are not among the first `saved_changes` of the journal.
+    /// True if the request's changes are not on disk yet. `saved_changes` is the number of changes
+    /// that the agent has written to disk so far.
     fn awaits_disk(self, saved_changes: u64) -> bool {
         self.saved_changes_needed
             .is_some_and(|needed| needed > saved_changes)
@@ -162,8 +163,9 @@ impl AgentCore {
     /// removed from disk. With a fresh timestamp, the next start would take those results for
     /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // The outdated check results are gone from disk once the agent has saved its state
-        // successfully, because the first save after a start rewrites the whole file without them.
+        // After a long stop or a reboot, the agent discards saved health check results as outdated.
+        // They stay on disk until the first successful save, which rewrites the whole file. After a
+        // brief stop, the agent discards none, so there is nothing to wait for.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -314,7 +316,8 @@ impl AgentCore {
         }
     }
 
-    /// Does the work on checks that an input or a timer may have made necessary.
+    /// Brings the health checks up to date after an input or a timer. For example, this starts the
+    /// checks that are waiting for their turn to run, and recomputes the status of alias checks.
     fn update_checks(&mut self) {
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
@@ -477,7 +480,8 @@ fn carry_out(state: &mut State, request: Request) -> Result<(), RequestError> {
             token,
         } => maintenance::maintain(state, service, enable, reason, token),
         Request::ProbeNow(service) => {
-            // Run the service's critical TCP checks without waiting for their interval.
+            // The service has just begun to listen on its port, so its failing TCP checks should
+            // pass. Run them without waiting for their interval.
             check::run::hurry(state, &service);
             Ok(())
         }

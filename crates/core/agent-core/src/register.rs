@@ -177,8 +177,6 @@ fn ready_check_in_service(
         Err(error @ RequestError::Invalid(_)) => return Err(with_check_id(error)),
         other => other,
     };
-    // `with_check_id` adds the check's id only to errors about configuration files. It is not
-    // needed here, because `validate_status` never rejects a check from a file.
     if validate_status(&check, origin).is_err() {
         return Err(RequestError::Invalid(
             messages::BAD_STATUS_IN_SERVICE.to_owned(),
@@ -375,8 +373,10 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     }
 }
 
-/// Records in the journal that a check is registered in place of `old`. Only the definition of a
-/// check from the API is saved. After a restart, the agent finds any other where it came from.
+/// Records in the journal, the file that preserves registrations across restarts, that a check is
+/// registered in place of `old`. Only a check from the API has its definition written. A check from
+/// a configuration file is read from there at each start, and a check that was restored from the
+/// journal is in it already.
 fn save_definition(journal: &mut Journal, ready: &ReadyCheck, origin: Origin, old: Option<&Check>) {
     let is_new = old.is_none();
     let replaces_api_check = old.is_some_and(|old| !old.is_declared);

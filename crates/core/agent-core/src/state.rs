@@ -35,7 +35,7 @@ pub(crate) struct State {
     pub sync: AntiEntropy,
     /// The tokens for writes to the catalog.
     pub tokens: SyncTokens,
-    /// The changes that are not on disk yet.
+    /// The changes to the agent's services and checks that are not on disk yet.
     pub journal: Journal,
     /// The ports on which running mesh proxies listen, and the faults in their configuration.
     pub proxies: ProxyFacts,

@@ -184,8 +184,8 @@ fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, 
             catalog, target, &proxies,
         )));
     }
-    // `read_proxies` has read the instances unfiltered, to pair them with their sidecars. A
-    // terminating gateway has no such pairing, so read the instances of the target's subset.
+    // A terminating gateway is of use only if a healthy service instance is behind it, so read
+    // those instances too. `filter` limits them to the service subset that the call is routed to.
     let behind_gateways = if proxies.iter().any(service_health::is_gateway) {
         read_rows(catalog, "/v1/health/service/", target, &filter)?
     } else {
@@ -212,8 +212,9 @@ fn read_proxies(
     filter: &str,
 ) -> Result<Vec<CheckServiceNode>, RequestError> {
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, filter)?;
-    // Read the instances without the subset's filter, because their tags or metadata may differ
-    // from their sidecars'.
+    // `filter` has selected the proxies of one service subset. Do not apply it to the service
+    // instances behind them. An instance may have other tags or metadata than its sidecar, so the
+    // filter could drop it, and its health would then be ignored.
     let no_filter = "";
     let instances = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &instances);

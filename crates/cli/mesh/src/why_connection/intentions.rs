@@ -37,8 +37,7 @@ pub(super) fn decide(
 
 /// Returns a note that names the intention or default policy that allows the call to `callee`.
 fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, StepError> {
-    // A target's `source` says where its instances are read from, so it describes the called
-    // service.
+    // This `source` field is not the caller. It names the called service and its datacenter.
     let called = &callee.target.source;
     let service = &*called.name;
     let datacenter_param = ("datacenter", &*called.datacenter);
@@ -99,8 +98,9 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
     })
 }
 
-/// Fails if one of the proxies of `callee` rejects `call`. `note` names the intention or default
-/// policy that allows the call.
+/// Fails if one of the proxies of `callee` rejects `call` although the intentions allow it, for
+/// example because the proxy has no listener for the service. The error message begins with `note`,
+/// which names the intention or default policy that allows the call.
 fn require_proxies_accept(
     callee: &Callee<'_>,
     inputs: PlanInputs<'_>,

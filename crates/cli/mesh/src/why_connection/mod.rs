@@ -92,8 +92,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .and_then(|catalog| walk(&catalog, call, &mut report));
     let has_failed_step = !report.broken.is_empty();
     let verdict = match outcome {
-        // `walk` continues after only one kind of failed check: that the source service has no
-        // sidecar. A load balancer needs no sidecar, so it could still make the call.
+        // All checks have passed, except that the calling service has no sidecar. A load balancer
+        // needs no sidecar, so it could still call the destination.
         Ok(()) if has_failed_step => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
@@ -146,7 +146,8 @@ fn walk_without_sidecar(
     let outcome = source::direct_way(catalog, call)
         .and_then(|path| walk_destination(catalog, call, callers, &path, report));
     match outcome {
-        // The missing sidecar is a more useful diagnosis than an inconclusive later step.
+        // One of the checks above could not be completed. Report instead the fault that we already
+        // know of, that the calling service has no sidecar.
         Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }

@@ -146,8 +146,9 @@ fn with_sidecars(
     })
 }
 
-/// Checks that each of the source's `sidecars` has a path to the destination. The later steps
-/// examine just one path, so this returns the last one.
+/// Checks that each of the calling service's `sidecars` is configured with a route to the
+/// destination. The rest of the diagnosis examines just one route, so this returns the one that was
+/// found last.
 fn check_paths(
     catalog: &Catalog,
     call: Call<'_>,
@@ -203,7 +204,8 @@ fn path_of_sidecar(
     Err(StepError::Broken(why))
 }
 
-/// Returns the path of an ingress gateway to the destination.
+/// Checks that the calling service, an ingress gateway, is configured with a route to the
+/// destination. The returned `Caller` holds that route.
 fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let Call {
         source,

@@ -138,8 +138,8 @@ fn has_joined_early(facts: Facts, progress: Progress) -> bool {
     !facts.is_apart && !is_join_expected
 }
 
-/// Returns true if Consul's servers have not joined the gossip pool yet. Writes fail from the
-/// moment that `migrate back` pauses Tribune until that join.
+/// Returns true if Consul's servers have not yet joined the agents' gossip pool, which is the step
+/// by which they take over from Tribune's servers.
 pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }

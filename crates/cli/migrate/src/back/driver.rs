@@ -37,8 +37,9 @@ use crate::{interruptible, seconds, since};
 /// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many times Tribune's data is copied into Consul before giving up. A copy is repeated if
-/// Consul's servers, which cannot see the agents until they join, have deleted the agents' nodes.
+/// How many times Tribune's data is copied into Consul before giving up. During the copy, Consul's
+/// servers are still outside the agents' gossip pool. They may therefore take the agents to be gone
+/// and delete their nodes, and then the copy must be repeated.
 const COPIES_MAX: u32 = 3;
 /// How long the old Consul servers must have been stopped before the new ones join the gossip pool.
 /// The new servers use another gossip port, and Consul 1.8.7 refuses a new port for a member until
@@ -75,8 +76,10 @@ struct Driver {
     /// This field, `copied` and `copy_attempts` are not saved to disk. If the command is restarted,
     /// it therefore does not rely on restores that an earlier run has made.
     is_rehearsed: bool,
-    /// How many nodes and sessions Tribune had when its snapshot was restored into Consul. If
-    /// Consul has fewer, it has deleted some, and the snapshot is restored again.
+    /// How many nodes and sessions Tribune had when its snapshot was restored into Consul. Until
+    /// Consul's servers join the agents' gossip pool, they may take the agents to be gone and
+    /// delete their nodes and sessions. These counts reveal that loss, so that another restore can
+    /// bring the data back before the join.
     copied: Option<Counts>,
     /// How many times this process has tried to restore Tribune's final snapshot into Consul.
     copy_attempts: u32,
@@ -215,7 +218,8 @@ async fn check_consul_servers(
     Ok(version)
 }
 
-/// Cleans up after a successful `migrate back`, by deleting the marker query and the journal.
+/// Cleans up after a successful `migrate back`. Deletes the file with the saved progress, and the
+/// prepared query that marked Consul's servers as having received Tribune's data.
 pub(super) async fn conclude(
     console: &mut Console,
     directory: &Directory,
@@ -281,8 +285,9 @@ impl Driver {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
             has_seen_apart |= decision::is_before_join(facts, self.journal.progress);
-            // An earlier run may have been killed after Consul's servers joined the gossip pool,
-            // but before it saved that fact to disk. Save it here.
+            // Consul's servers take over from Tribune's by joining the agents' gossip pool. An
+            // earlier run of this command may have been killed after that join, but before it
+            // recorded the join on disk. Record it here.
             if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
                 self.record_join()?;
             }
@@ -317,7 +322,8 @@ impl Driver {
         }
     }
 
-    /// Prints how long writes have failed, from Tribune's pause until the join at `joined_ms`.
+    /// Prints how long writes were unavailable. The outage began when Tribune was made to refuse
+    /// writes, and ended at `joined_ms`, when Consul's servers joined the agents' gossip pool.
     fn show_gap(&self, console: &mut Console, joined_ms: u64) {
         let since_pause = since(self.journal.paused_ms);
         let gap = since_pause.saturating_sub(since(joined_ms));
@@ -382,7 +388,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Makes Tribune refuse writes. The journal records this first, in case the command is killed.
+    /// Makes Tribune refuse writes. This step is recorded on disk first. If `migrate back` is
+    /// killed and run again, it then knows that it has stopped the writes itself, and can continue.
     async fn pause(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         console.line("Pausing Tribune, which begins the gap");
         self.journal.progress = Progress::Pausing;
@@ -402,8 +409,9 @@ impl Driver {
             ));
         }
         if !self.is_rehearsed {
-            // An earlier run has given Consul's servers the agents' gossip keys, but a restart with
-            // empty data directories would have lost those keys.
+            // An earlier run of this command has given Consul's servers the agents' gossip keys.
+            // The servers may since have been restarted with empty data directories, so install the
+            // keys again if necessary.
             self.adopt_pool_keys().await?;
         }
         self.forget_marker()?;

@@ -32,7 +32,9 @@ use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 /// A KV key that reserves the newly started Consul servers for one migration. Only the `migrate
 /// back` that creates the key may restore a snapshot into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
-/// Tells `servers::probe` that no server's machine is known to be powered off.
+/// An empty list for the `switched_off` parameter of `servers::probe`, which names servers that
+/// count as stopped if they do not answer. This module only looks for servers that do answer, so it
+/// has no use for that list.
 const NONE_SWITCHED_OFF: &[String] = &[];
 
 const STATUS_FORBIDDEN: u16 = 403;
@@ -206,8 +208,9 @@ async fn add_token(
         }
         // The ACL system has been bootstrapped already.
         Err(error) if error.status() == Some(STATUS_FORBIDDEN) => {
-            // Consul may accept the operator's token after all, if it is the configured initial
-            // management token, which a newly elected leader creates by itself.
+            // Consul has refused the operator's token earlier, so test it again. If it is the
+            // configured initial management token, a newly elected leader may have created it
+            // meanwhile. Then there is nothing to add, and the caller only has to poll again.
             if !needs_token(consul).await {
                 return Ok(Readiness::NotYet(error.to_string()));
             }
@@ -256,7 +259,9 @@ pub(super) async fn adopt(
     journal: &mut Journal,
 ) -> Result<ConsulVersion, WayBackError> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
-    // Raft ids are unique, so one known id identifies the cluster that an earlier run has checked.
+    // An earlier run of `migrate back` has saved the Raft ids of the Consul servers that it
+    // accepted for this migration. Ids are unique, so one match shows that this is the same
+    // cluster.
     let is_known_cluster = raft
         .servers
         .iter()
@@ -300,8 +305,9 @@ pub(super) async fn adopt(
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later").into())
 }
 
-/// Builds the error for an `-http-addr` that leads to Consul servers without the copied data, for
-/// example because they have been wiped.
+/// Builds the error for an `-http-addr` that leads to the wrong Consul servers. This command has
+/// restored Tribune's data into Consul, but these servers do not have that data, for example
+/// because they have been wiped.
 fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayBackError {
     let contact = if is_apart {
         Contact::Apart
@@ -366,7 +372,9 @@ async fn check_settings(
     Ok(())
 }
 
-/// Returns true if Consul's servers have the copied data, or can safely be given it again.
+/// Returns true if these Consul servers have the data that this command has copied from Tribune.
+/// Also returns true if a repeat of that copy was interrupted and the servers are still outside the
+/// agents' gossip pool, because the data can then be copied once more.
 async fn can_continue_with(
     consul: &Client,
     report: &ModeReport,

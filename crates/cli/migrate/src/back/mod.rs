@@ -130,8 +130,9 @@ struct Journal {
     /// The new Consul servers, which `-undo` has to stop. Empty until the command has checked them,
     /// or the undo has searched for them.
     servers: Servers,
-    /// The Raft ids of the new Consul servers, saved once they were found empty. A later run
-    /// recognizes the servers by these ids, and skips that check.
+    /// The Raft ids of the new Consul servers. They are saved after `migrate back` has checked that
+    /// the servers hold no data that a restore would overwrite. A later run recognizes the servers
+    /// by these ids and skips that check, because they may hold Tribune's data by then.
     server_ids: Vec<String>,
     /// True if Consul has the marker, a prepared query that shows that Tribune's data has arrived.
     /// It is set to false before each restore, because a restore deletes the query.
@@ -192,7 +193,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 confirm_undone(console, &tribune).await
             }
-            // Something else has paused Tribune, such as a migration from another directory.
+            // Tribune refuses writes, but this command's working directory has no record of a
+            // `migrate back` that caused this. The cause may be a migration that was started with
+            // another `-dir`.
             None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
@@ -301,8 +304,9 @@ async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Resul
     let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
-        // A Tribune agent that `report.servers` does not list may be a former server rather than a
-        // client. Its gossip role tells which.
+        // `clients` holds the Tribune agents that are not known as current servers. A failed server
+        // that was removed from the cluster may be among them. Only client agents block the
+        // migration, so leave out every member whose gossip role is that of a server.
         for member in consul::members(&tribune.client).await? {
             if member.is_server() {
                 clients.remove(&member.name);
@@ -397,8 +401,9 @@ async fn prepare(
         .chain(members.iter().map(|member| member.port))
         .collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used_ports)?;
-    // Consul's servers must save their keyring to disk. Otherwise a restart would bring back the
-    // temporary gossip key, and cut them off from the agents.
+    // Consul's servers start with a temporary gossip key from this configuration, and get the
+    // agents' real keys later. They must save those keys to disk. Otherwise a restarted server
+    // would use the temporary key again, and be cut off from the agents.
     let disable_keyring_file = temporary_key.is_some().then_some(false);
     let settings = Settings {
         data_dir,
@@ -442,7 +447,8 @@ async fn announce_old_servers_stopped(
     // Only that second effect is needed here, because the mode is `Serving` already.
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
     match crate::run::last_stop_ms(directory)? {
-        // The pool no longer lists the old servers, so use the time that `migrate run` has saved.
+        // Gossip does not list the old Consul servers, so their stop was not announced just now.
+        // Return the time of the earlier announcement, which `migrate run` has saved.
         Some(last_stop_ms) if report.consul_servers.is_empty() => Ok(last_stop_ms),
         _ => Ok(wall_ms()),
     }
@@ -473,8 +479,10 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Search upwards from the highest port that an earlier `migrate back` may have picked.
-            // A lower port may still be in an agent's `retry_join`, even if it is not in `used`.
+            // Consul's new servers need a gossip port that no agent tries to join, or they would
+            // enter the pool while still empty. Agents' `retry_join` may still name ports from
+            // earlier runs of `migrate back`. Those runs picked ascending ports, so search upwards
+            // from the highest one that we know of.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -568,7 +576,8 @@ async fn undo(
     }
     add_unchecked_servers(&mut journal, consul, directory, &report).await?;
     let unseen_servers = not_in_pool(&journal.servers, &report);
-    // Also stop unknown Consul servers in the pool, or agents could use them instead of Tribune's.
+    // This undo lets Tribune's servers serve again, so agents must not find a Consul server. Add
+    // every live Consul server in the gossip pool to the list of servers to stop.
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 
@@ -586,7 +595,9 @@ async fn undo(
     Ok(())
 }
 
-/// Returns Tribune's report, or fails if Tribune is in no state to take the datacenter back.
+/// Asks Tribune whether it accepts writes, and which servers are in its gossip pool. Fails if
+/// `migrate back -undo` could not safely let Tribune serve again, for example because Tribune
+/// refuses writes and has no leader.
 async fn report_before_undo(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     // If `migrate back` has made Tribune refuse writes, only a Tribune leader can enable them
     // again. So make sure that there is a leader before stopping Consul's servers.

@@ -85,8 +85,9 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
 /// Consul's servers, once they have joined the pool.
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
-    /// A client for one of Tribune's servers. It stands in for the other members of the gossip pool
-    /// when we check that they can reach Consul's servers, and see them as alive.
+    /// A client for one of Tribune's servers. We use that server as a sample member of the gossip
+    /// pool: we check that it can reach Consul's servers, and that its member list shows them as
+    /// alive.
     pub observer: &'a Client,
     pub servers: &'a Servers,
     /// The gossip port of Consul's servers.

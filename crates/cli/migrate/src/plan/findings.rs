@@ -20,7 +20,8 @@ use crate::{listed, seconds};
 
 /// The Consul release whose real binaries the migration is tested with.
 const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
-/// The Consul release that is tested only by replaying requests recorded from its agents.
+/// Tribune's tests replay requests that were recorded from this Consul release, but never run its
+/// binaries. An operator who migrates from this release is warned about that.
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);

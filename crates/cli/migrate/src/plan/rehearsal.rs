@@ -83,7 +83,8 @@ pub(super) async fn rehearse(
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RehearsalError {
-    /// The server was not started, so the snapshot was not tested.
+    /// Preparing the temporary server has failed, so the trial restore of Consul's snapshot did not
+    /// take place.
     #[error("Cannot prepare the rehearsal: {0}")]
     Setup(#[from] io::Error),
     /// The server has exited or did not answer in time, so the snapshot was not tested.

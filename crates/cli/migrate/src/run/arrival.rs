@@ -60,8 +60,8 @@ struct Evidence {
     /// The nodes' network coordinates when we first read them from Tribune. They may come from
     /// Consul's snapshot, so only a later change shows that an agent has reached Tribune's servers.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
-    /// The agents whose network coordinate has changed since that first read. Each agent sends its
-    /// own coordinate, so a change shows that it has reached Tribune's servers.
+    /// The agents whose network coordinate differs from the one in `first_coordinates`. Each agent
+    /// sends its own coordinate, so a change shows that it has reached Tribune's servers.
     with_new_coordinate: BTreeSet<String>,
 }
 

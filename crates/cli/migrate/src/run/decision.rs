@@ -75,8 +75,9 @@ pub(super) struct Progress {
 pub(super) struct Lead {
     pub server: String,
     pub term: u64,
-    /// The leader's commit index at the time of recording. If the same server later reports a lower
-    /// commit index, the server has restarted and forgotten what is committed.
+    /// The commit index that Consul's leader had when this struct was created. If the same server
+    /// later reports a lower commit index, the server has restarted and forgotten what is
+    /// committed.
     pub commit_index: u64,
 }
 
@@ -250,8 +251,10 @@ fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
     if has_mode_changed {
         return true;
     }
-    // A server that is cut off from its cluster may still report `Mode::Serving` from before the
-    // migration. So believe it only if it has a leader, or has applied the change at `mode_index`.
+    // `Mode::Serving` means that Tribune accepts writes. A server that is cut off from its cluster
+    // may still report that mode from before the migration. So believe the server only if it has a
+    // leader, or has applied the log entry at `mode_index`, by which the migration stopped the
+    // writes.
     let is_current = report.has_leader || report.index >= mode_index;
     is_current && report.mode == Mode::Serving
 }
@@ -270,8 +273,7 @@ pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     }
 }
 
-/// Chooses the next step of the migration, assuming that Tribune has a leader. The order of the
-/// checks matters: an outdated snapshot is discarded before waiting for anything.
+/// Chooses the next step of the migration, assuming that Tribune has a leader.
 fn next_if_tribune_has_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
@@ -415,8 +417,9 @@ impl Facts {
         found.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns true if both our saved progress and Tribune's own index show that Consul's snapshot
-    /// `saved` has been restored into Tribune.
+    /// Returns true if Consul's snapshot `saved` has been restored into Tribune. Our saved progress
+    /// must say so, and Tribune must report that the last snapshot it restored reaches at least
+    /// `saved.last_log_index`.
     fn has_restored(&self, saved: &Saved) -> bool {
         saved.is_restored
             && self

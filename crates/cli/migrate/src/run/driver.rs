@@ -157,7 +157,8 @@ impl<'a> Driver<'a> {
             ..Facts::default()
         };
         let running = facts.with(Liveness::Running);
-        // A server lingers if it has stopped, but the agents have not been told yet.
+        // List the stopped Consul servers whose stop Tribune has not yet announced by gossip.
+        // Client agents may still send requests to them.
         facts.lingering = self.unannounced_stops(facts.with(Liveness::Stopped));
         if !running.is_empty() {
             let state = self
@@ -229,8 +230,9 @@ impl<'a> Driver<'a> {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // Tribune refuses to serve while a Consul server seems to run. Name the `-stopped`
-                // servers too: if they failed before the migration, `facts` lacks them.
+                // Tribune refuses to serve while a Consul server seems to run, so tell it which
+                // ones have stopped. Include those that the operator has listed with `-stopped`,
+                // because this command does not probe servers that had failed before the migration.
                 let stopped =
                     [facts.with(Liveness::Stopped), self.declared_stopped.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)

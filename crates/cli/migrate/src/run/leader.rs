@@ -68,7 +68,8 @@ impl Leader {
             && other != name
             && running.contains(&other)
         {
-            // `info` is from a server that no longer leads, so this call has no state to return.
+            // We need the Raft statistics of Consul's leader, but the server that we asked is not
+            // the leader. Fail, and ask the new leader on the next call.
             self.switch_to(Some(other.clone()));
             return Err(Failure::text(format!("{other} has become the leader")));
         }

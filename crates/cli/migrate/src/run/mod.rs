@@ -175,7 +175,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 routes: &routes,
             };
             journal = checks.run(console).await?;
-            // A new move makes the leftovers of an interrupted `migrate back` obsolete.
+            // An interrupted `migrate back` may have left its progress file and a prepared query
+            // behind. This new migration to Tribune makes both obsolete, so delete them.
             crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
@@ -301,8 +302,9 @@ async fn refuse_if_tribune_may_have_served(
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // A Tribune server that has only just found its leader can report an outdated mode. So also try
-    // a consistent read, which Tribune answers only once it accepts writes.
+    // An undo could lose data if Tribune has begun to accept writes. A Tribune server that has only
+    // just found its leader may wrongly report that it still refuses them. So also try a consistent
+    // read, which Tribune answers only once it accepts writes.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }

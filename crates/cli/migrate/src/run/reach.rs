@@ -49,7 +49,8 @@ pub(super) type Ports = SortedMap<SocketAddr, String>;
 /// servers, by agent name.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
-    /// The results of the agents that were asked through their HTTP API.
+    /// The results of the agents that we asked, through their HTTP API, to connect to the ports of
+    /// Tribune's servers.
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
     /// For each agent on this machine, the ports that this command could not reach when it
     /// connected from that agent's IP address.
@@ -63,12 +64,14 @@ struct PortTest {
     /// The agent's bind address, from which it will send its RPCs. `None` if the agent binds to all
     /// addresses, so that the operating system chooses the source address.
     bind_ip: Option<IpAddr>,
-    /// True if the agent made a test connection from an address other than its bind address. Its
-    /// RPCs will come from the bind address, so a firewall may treat them differently.
+    /// True if the agent's test connection to a Tribune server came from an address other than the
+    /// agent's bind address. Real RPCs will come from the bind address, so a firewall may block
+    /// them although the test has passed.
     has_other_source: bool,
 }
 
-/// How much the tests say about one agent's connections to Tribune's servers.
+/// How reliably we have tested whether one Consul agent can connect to the ports of Tribune's
+/// servers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Evidence {
     Conclusive,
@@ -193,8 +196,12 @@ impl PortTests {
         findings
     }
 
-    /// Warns about the agents whose connections to Tribune's servers have no conclusive test.
-    /// `failure_suffix` is appended to the list of untried agents, and may be empty.
+    /// Warns about the agents for which we do not know whether they can connect to Tribune's
+    /// servers. Such an agent has either made no test connection, or made it from another address
+    /// than its RPCs will use.
+    ///
+    /// `failure_suffix` is appended to the list of agents that have made no test connection. It may
+    /// be empty.
     fn inconclusive_findings(&self, agents: &[Member], failure_suffix: &str) -> Vec<Finding> {
         let names_with = |wanted: Evidence| {
             let names = agents.iter().map(|agent| agent.name.as_str());
@@ -314,7 +321,8 @@ async fn with_temporary_token(name: &str, api: &Client, leader: &Client) -> Resu
     }
 }
 
-/// Asks an agent to join `port`, and returns whether it could open a connection to it.
+/// Tests whether an agent can open a TCP connection to the address `port`, by asking the agent to
+/// do a gossip join with that address.
 async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
     let joined = api
         .put(&format!("/v1/agent/join/{port}"), "")

@@ -76,8 +76,9 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
             secret => DefaultToken::Known(Token::new(secret)),
         };
     }
-    // The lookup may have failed because the server's default token does not exist in the cluster.
-    // This read needs no permissions, so only such a token gets a 403.
+    // The request for `/v1/acl/token/self` may have failed because the server's default token does
+    // not exist in the cluster. To find out, make a read that every existing token is allowed to
+    // make. A 403 then means that the token does not exist.
     match anonymous
         .get("/v1/catalog/node/-?stale")
         .timeout(consul::ANSWER_TIME_MAX)

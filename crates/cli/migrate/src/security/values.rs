@@ -114,8 +114,9 @@ impl SecuritySettings {
         }
     }
 
-    /// The keys of the security settings whose values could not be read from the server. Settings
-    /// that are known to have no effect on that server are left out.
+    /// The names of the security settings whose values the described server did not reveal. A
+    /// setting is left out if its feature is turned off, as the ACL settings are if ACLs are
+    /// disabled.
     pub(super) fn unreadable_keys(&self) -> Vec<&'static str> {
         let mut keys: Vec<&str> = table::all().map(Setting::key).collect();
         keys.retain(|key| !self.values.contains_key(key) && !self.without_effect.contains(key));

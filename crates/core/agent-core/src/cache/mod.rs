@@ -46,7 +46,8 @@ pub struct ClientCache {
 
 /// Selects the cached services that one caller may see.
 struct ServiceFilter {
-    /// If set, only the views that this token may read are used. Otherwise, all views are.
+    /// If set, a cached service is listed only if a server has allowed this ACL token to read it.
+    /// If `None`, all cached services are listed.
     only_token: Option<TokenId>,
     /// The permissions with which the agent filters the instances in those views.
     permissions: Permissions,
@@ -176,7 +177,9 @@ impl ClientCache {
         }
     }
 
-    /// Decides who filters the list of cached services for `caller`: this agent, or the servers.
+    /// Decides how to limit the list of cached services to those that `caller` may see. Either this
+    /// agent applies the caller's ACL permissions itself, or it lists only the services that a
+    /// server has already allowed the caller's token to read.
     fn service_filter(&mut self, context: &CacheContext, caller: &Caller) -> ServiceFilter {
         // The agent computes permissions with its own default ACL policy, which may be more lenient
         // than that of the servers. So it may filter all cached services by the caller's
@@ -196,7 +199,9 @@ impl ClientCache {
         }
     }
 
-    /// Returns the view of `topic`, if the token may read it and it is not too old.
+    /// Returns the agent's cached copy of the data that `topic` names, such as the instances of a
+    /// service. Returns `None` if there is no copy, if `token` may not read it, or if the copy is
+    /// too stale to be served.
     fn view(
         &mut self,
         context: &CacheContext,

@@ -84,7 +84,9 @@ impl PermissionCache {
         self.resolver.settings.is_enabled && self.resolver.settings.denies_by_default
     }
 
-    /// True if permissions that a server confirmed `age` ago may still be used.
+    /// True if ACL permissions that a server last confirmed `age` ago may be used while no server
+    /// can renew them. With `acl.down_policy = "deny"`, they may be used only within their TTL.
+    /// With any other policy, their age does not matter here.
     pub(super) fn outlast(&self, age: Duration) -> bool {
         self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
     }
@@ -184,8 +186,9 @@ impl PermissionCache {
         let is_cached = self.entries.find(caller, |_| Some(())).is_some();
         if !is_cached {
             let permissions = self.resolver.with_own_default(caller, Some(rules));
-            // The saved permissions may have changed since the restart. They expire at time zero,
-            // the agent's start, so `acl.down_policy` decides whether they may be used.
+            // The token's permissions may have changed on the servers since they were saved. So
+            // store them as already expired, by using time zero, the agent's start.
+            // `acl.down_policy` then decides whether they may be used.
             let already_outdated = Duration::ZERO;
             self.store(caller, &permissions, already_outdated);
         }

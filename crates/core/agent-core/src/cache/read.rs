@@ -204,8 +204,9 @@ impl<'a> ClientRead<'a> {
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
-        // If the view has been replaced, the query must return, because its index cannot be
-        // compared with the new view's.
+        // While this blocking query waited, the agent may have replaced its cached copy of the
+        // data, for example because the token's permissions have changed. The query must then
+        // return, because its index cannot be compared with that of the new copy.
         let is_replaced = is_view_replaced(start, content.position);
         let response_index = content.index.index;
         let has_changed = response_index > index;
@@ -452,12 +453,14 @@ fn answer_or_confirm(context: &CacheContext, topic: &FeedTopic, found: Found) ->
     ReadStep::ConfirmView(query, context.stale_wait())
 }
 
-/// True if a view may be served as current data, without asking a server.
+/// True if the agent may serve the cached data in `found` without asking a server. That requires
+/// that a server is streaming changes to the data and has been heard from recently, and that no
+/// client has seen a newer state.
 fn is_known_current(context: &CacheContext, found: &Found) -> bool {
     let gets_live_changes = found.age.is_none();
 
-    // If a client of this agent may have seen data from a later Raft log entry than the view has,
-    // serving the view could make that client see time go backwards.
+    // A client of this agent may already have seen data from a later Raft log entry than the cached
+    // data reflects. Serving the cached data could then make that client see time go backwards.
     let view_log_index = found.content.at.0;
     let shown_log_index = context.shown_at;
     let is_older_than_shown = view_log_index < shown_log_index;
@@ -468,8 +471,10 @@ fn is_known_current(context: &CacheContext, found: &Found) -> bool {
     gets_live_changes && !is_older_than_shown && !is_server_silent
 }
 
-/// True if a view has been replaced by a new one since it was at the position `start`. The scope
-/// identifies the cluster and the ACL permissions with which the data was read.
+/// True if the agent's cached copy of some data has been replaced, rather than just updated.
+/// `start` and `current` are the copy's earlier and present positions in the servers' stream of
+/// changes. A replacement shows as a lower index, or as another `scope` (the cluster and the ACL
+/// permissions with which the data was read).
 fn is_view_replaced(start: Position, current: Position) -> bool {
     start.scope != current.scope || start.index > current.index
 }

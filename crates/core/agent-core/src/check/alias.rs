@@ -35,7 +35,8 @@ pub(crate) fn follow(state: &mut State) {
         aliases.due.clear();
         return;
     }
-    // The empty id stands for the node, whose checks affect every alias.
+    // An empty service id in `aliases.due` means that a node-level check of this agent has changed.
+    // Node-level checks count towards the status of every alias check, so recompute them all.
     let has_node_changed = aliases.due.iter().any(ServiceId::is_empty);
     if has_node_changed {
         let all_targets = aliases.of.iter().map(|(target, _)| target.clone());
@@ -114,7 +115,8 @@ fn in_dependency_order(checks: &CheckTable) -> Vec<ServiceId> {
 /// A step of the depth-first search in `in_dependency_order`.
 enum Visit {
     Enter(ServiceId),
-    /// All services that depend on this one have been visited.
+    /// Adds this service to the sorted list. This step comes after the search has entered the
+    /// services whose alias checks mirror this one.
     Finish(ServiceId),
 }
 

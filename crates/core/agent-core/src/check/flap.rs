@@ -46,8 +46,10 @@ pub(crate) struct Flap {
     millipoints: u64,
     /// When the check's status last changed.
     changed_at: Duration,
-    /// True while the check counts as flapping, which keeps its reported status from improving. It
-    /// is set when the score gets too high, and cleared once the score has decayed enough.
+    /// True while the check counts as flapping, which keeps its reported status from improving.
+    /// Each change of status adds penalty points, which decay over time. This is set when the
+    /// points exceed `FlapSettings::suppress`, and cleared when they have fallen to
+    /// `FlapSettings::reuse`.
     pub is_held: bool,
 }
 

@@ -39,8 +39,9 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         let needs_lookup = match check.plan.run {
-            // `Run::Probe` is a check that the agent runs itself, and `Run::Follow` is an alias
-            // check of another node.
+            // Consul's agent does not save the status of the checks that it runs itself (`Probe`),
+            // or of alias checks of another node (`Follow`). So their status must be looked up in
+            // the catalog.
             Run::Probe(_) | Run::Follow(..) => true,
             Run::Ttl(_) => !saved.contains(id),
             Run::Alias(_) | Run::Fixed => false,
@@ -93,7 +94,8 @@ fn inherit_statuses(
 /// Runs the checks in `ids` soon, and makes writes to the catalog wait for their results, so that
 /// the checks are not wrongly reported as critical.
 fn await_first_results(state: &mut State, mut ids: SortedSet<CheckId>) {
-    // Do not wait for TTL checks, because only an application can report their status.
+    // Catalog writes will be held back until the checks in `ids` have a result. Leave out TTL
+    // checks, because the agent cannot run them: only an application can report their status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
     ids.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
     run_soon(state, &ids);
@@ -152,8 +154,9 @@ pub(crate) fn count_results(state: &mut State) {
     }
 }
 
-/// Stops waiting to learn the check statuses of the Consul agent that this agent has replaced.
-/// Writes to the catalog, which were paused meanwhile, can resume.
+/// Lets writes to the catalog resume after this agent has replaced a Consul agent. They were paused
+/// while this agent found out the status of its checks, so that healthy checks would not be
+/// reported as critical.
 pub(crate) fn complete(state: &mut State) {
     state.inheritance = Inheritance::Complete;
     state.journal.put(&Line::InheritsStatuses(false));

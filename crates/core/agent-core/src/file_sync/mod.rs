@@ -41,8 +41,8 @@ pub enum Step {
 #[derive(Clone, Debug)]
 pub struct Updater {
     status: SyncStatus,
-    /// The update in progress: which state of the KV store is being written to the files, and the
-    /// hash of the files' new content.
+    /// The update in progress: the version of the KV values that are being written to the synced
+    /// directory or file, and the hash of the new content.
     update: (KeysVersion, String),
     /// True if new files were renamed into place, but the program that uses them has not
     /// successfully reloaded them yet.
@@ -131,8 +131,9 @@ impl Updater {
         self.status.hash.clear();
     }
 
-    /// Records in the status that an update of the synced files is complete: the files hold the KV
-    /// values in `self.update`, and the program that uses the files does not need to reload them.
+    /// Records in the status that an update of the synced files is complete, so that the files hold
+    /// the KV values in `self.update`. The program that uses the files has either reloaded them, or
+    /// did not have to because their content is unchanged.
     fn succeed(&mut self) {
         let (version, hash) = self.update.clone();
         self.status.applied = Some(version);

@@ -115,8 +115,9 @@ impl Import {
 }
 
 struct MergedServices {
-    /// The services that this import from Consul's agent adds, and that Tribune did not have. All
-    /// their checks are imported with them, even those that an earlier import has already seen.
+    /// The services that this import from Consul's agent adds, and that Tribune did not have. An
+    /// import normally skips the checks that an earlier import has handled. For these services it
+    /// takes all checks, so that the services do not end up without them.
     first_seen: SortedSet<ServiceId>,
     /// The services from an earlier import that have since been deregistered in Tribune. This
     /// import skips them.

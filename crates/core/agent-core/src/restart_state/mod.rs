@@ -108,7 +108,8 @@ pub(crate) struct Journal {
     /// line counts as one change, and so does a requested rewrite. Check statuses count only when a
     /// save encodes them, all together as one change.
     pub put: u64,
-    /// The number of queued changes that are on disk. It catches up with `put`.
+    /// How many changes to the agent's services and checks have been written to disk. When this
+    /// equals the counter `put` above, no queued change is left to write.
     pub saved: u64,
     /// How many of the changes queued so far will be on disk once the current write to the file
     /// succeeds. `None` if no write is in progress.
@@ -358,8 +359,9 @@ pub(crate) fn flush(state: &mut State) {
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
-        // Count the rewrite as an unsaved change, so that the file is written even if the agent
-        // stops before the timer fires.
+        // The file with the agent's saved services and checks is rewritten when the timer below
+        // fires. Count that pending rewrite as an unsaved change, so that the file is also written
+        // if the agent stops before then.
         state.journal.count_change();
         state.schedule.timers.set(Timer::Persist, state.now);
     }
@@ -401,8 +403,9 @@ fn take_batch(state: &mut State) -> Vec<u8> {
         write_line(&line, &mut batch);
     }
     if !changed_checks.is_empty() {
-        // The statuses have left `changed_checks`, but are not on disk yet. Count them as a change,
-        // so that `unsaved` still knows of them if this save fails.
+        // The changed check statuses are in `batch`, but not on disk yet. Count them as an unsaved
+        // change. If writing `batch` fails, the agent then still knows that it has something to
+        // save before it stops.
         state.journal.count_change();
     }
     batch

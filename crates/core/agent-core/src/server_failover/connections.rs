@@ -64,8 +64,9 @@ pub(super) struct Connections {
     dial_timeout: Duration,
     /// Earlier connections that stay open because requests are still outstanding on them.
     replaced: SortedMap<ConnectionId, SocketAddr>,
-    /// When the next server is dialled: at once during a search, after `backoff` if all servers
-    /// have failed, and after `stay_until` if the agent stays with its current server.
+    /// When the agent next dials a server. While it is looking for a working server, that is at
+    /// once, or after `backoff` if all servers have failed. While it has a working server, it still
+    /// picks a server anew after a few minutes, so that agents stay spread over all servers.
     next_dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
     backoff: Duration,

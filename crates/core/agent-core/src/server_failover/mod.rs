@@ -54,8 +54,9 @@ pub struct ServerRequests<W> {
     /// Maps the encoded body of each outstanding blocking query to its key in `requests`. Callers
     /// with identical queries can thus share one request.
     blocking_queries: BTreeMap<Bytes, u64>,
-    /// The numbers of the unanswered writes, including those of anti-entropy. From them, the agent
-    /// tells the servers which results they need not keep.
+    /// The sequence numbers of the unanswered writes, including those of anti-entropy. The servers
+    /// remember each write's result, so that a resent write is not applied twice. The agent tells
+    /// them that they may forget the results of all writes below the lowest number here.
     writes: BTreeSet<u64>,
     /// The last id that was handed out. One counter provides the ids for requests, for the callers
     /// that wait on them, and for the agent's polls of the server's status.
@@ -341,7 +342,8 @@ impl<W> ServerRequests<W> {
         request.sent_to.remove(&connection);
         self.cancel(number, request.sent_to);
         self.close_if_unused(connection);
-        // An error in this answer does not prove that another attempt had no effect.
+        // If the request was sent more than once, a server may have carried out one of the copies,
+        // even if this answer is an error.
         let is_uncertain = request.attempts > 1;
         Some(AnsweredRequest {
             callers: request.callers.into_values().collect(),
@@ -426,7 +428,8 @@ impl<W> ServerRequests<W> {
         let mut to_send = Vec::new();
         for (number, request) in &mut self.requests {
             // A blocking query moves to the new connection, because it could keep the old one open
-            // for minutes. It is not cancelled there: it ends when that connection is closed.
+            // for minutes. We send no cancellation to the old server, since closing the old
+            // connection ends the query there.
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
@@ -485,7 +488,9 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Fails the requests that do not wait for a server to become reachable.
+    /// Called when no server is reachable. Fails the requests that should not wait for one: stale
+    /// reads, which the cache may answer instead, and anti-entropy's writes, which are retried
+    /// anyway. If the servers are in another datacenter, all requests fail.
     fn fail_those_that_cannot_wait(&mut self) {
         let failing: Vec<u64> = self
             .requests
@@ -508,7 +513,9 @@ impl<W> ServerRequests<W> {
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
-            // The next request number counts as used only if a status request is due and is sent.
+            // Poll the server for its status if that is due, to find out whether it still responds.
+            // The poll takes its id from the same counter as requests, so advance the counter if a
+            // poll is sent.
             if let Some(number) = self
                 .watch
                 .ask(now, oldest_waiting_since, self.last_number + 1)

@@ -31,8 +31,8 @@ const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 /// Tells the agent what to do next about its current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
-    /// The agent need not act. Either the server seems healthy, or an earlier call has returned
-    /// `Suspect`, so that the agent is already trying another server.
+    /// The agent need not act. Either the server seems healthy, or `ServerWatch::judge` has already
+    /// reported the current problem as `Suspect`, and the agent is trying another server.
     Works,
     /// The server is silent, or has left a request unanswered for too long. The agent connects to
     /// another server, and sends the outstanding requests there too.
@@ -51,8 +51,9 @@ pub(super) struct ServerWatch {
     pending: Option<StatusRequest>,
     /// The earliest time at which an unanswered request may make the agent switch servers again.
     backoff_ends_at: Duration,
-    /// The pause that will follow the next server switch for an unanswered request. It doubles with
-    /// each switch.
+    /// When a request stays unanswered, the agent switches to another server. This is how long it
+    /// will wait after the next such switch before it may switch again. The wait doubles with each
+    /// switch.
     next_backoff: Duration,
 }
 

@@ -29,16 +29,18 @@ use self::token::Token;
 use self::view::{BatchSender, Stream, TopicView};
 pub use self::view::{Confirmation, Content, SealedRows};
 
-/// The memory limit for all of a client agent's views together.
+/// The memory limit for all of a client agent's views together. A view is a local copy of some
+/// cluster data, such as the instances of one service.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
-/// The memory limit for one view. Larger data is not copied, and is read from the servers instead.
+/// The memory limit for the agent's local copy of one piece of cluster data, such as one service.
+/// Larger data is not cached, and is read from the servers instead.
 pub const VIEW_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of ACL tokens for which a client agent keeps views.
 pub const TOKENS_MAX: usize = 1024;
 /// A client agent drops a view that nobody has read for this long. It drops no idle views while all
 /// servers are unreachable, because it could not fetch them again.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// A view that a client has used within this time is not evicted to make room for a new one.
+/// Cached data that a client has used within this time is not evicted to make room for new data.
 const BUSY_TIME: Duration = Duration::from_secs(10);
 /// If a server refuses to stream a topic, or its data is too large, the agent waits this long
 /// before it tries again to keep a view of it.
@@ -67,7 +69,7 @@ pub enum ViewEffect {
     Changed(FeedTopic),
 }
 
-/// The result of `Views::find`: the content of a view, and how fresh it is.
+/// The result of `Views::find`: the agent's cached copy of some cluster data, and how fresh it is.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub content: Content,
@@ -132,8 +134,9 @@ impl Views {
         (self.access_changes, self.last_version)
     }
 
-    /// Starts to keep a view of `topic` for `caller`, if there is room. Call this only after a
-    /// server has allowed `caller` to read that data.
+    /// Starts to cache the data that `topic` names, such as one service, for `caller`. Does nothing
+    /// if the cache is full and nothing can be evicted. Call this only after a server has allowed
+    /// `caller` to read that data.
     pub fn want(&mut self, now: Duration, topic: FeedTopic, caller: &Caller) {
         let id = caller.digest();
         let known_token = self.tokens.get(&id);
@@ -166,8 +169,9 @@ impl Views {
         }
     }
 
-    /// Returns the view of `topic`, if there is one and the token `id` may read it. `now` is the
-    /// time since the agent started. `wall_ms` serves to check the token's expiry.
+    /// Returns the cached copy of the data that `topic` names, if there is one and the ACL token
+    /// `id` may read it. `now` is the time since the agent started. `wall_ms` serves to check the
+    /// token's expiry.
     pub fn find(
         &mut self,
         now: Duration,
@@ -239,8 +243,9 @@ impl Views {
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // An agent that is not assigned to `service` has no duty to keep its list of instances
-        // current, so the list may be outdated.
+        // For use during outages, each service's instances are stored by a few client agents, which
+        // `holders` picks by hashing. If this agent is not one of them, it may have the instances
+        // in its cache but need not keep them current, so do not hand them out.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
@@ -350,8 +355,8 @@ impl Views {
             .end
             .scope
             .and_then(|scope| self.views.get(&(topic.clone(), scope)));
-        // `batch` holds only the changes after `query_start`. If the view was replaced by an older
-        // one while the query was under way, applying `batch` would leave a gap.
+        // `batch` holds only the changes after `query_start`. Ignore it if the agent's cached copy
+        // of the data is missing or older than that. Applying it would skip the changes in between.
         let position = view.and_then(TopicView::position);
         if position.is_none_or(|position| position.index < query_start.index) {
             return;
@@ -406,8 +411,9 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Call this when a server refuses to open the stream `id`. Drops the views that depend on the
-    /// stream. For `PAUSE_TIME`, queries for their topics go to the servers.
+    /// Call this when a server refuses to open the stream `id`. Drops the cached data that cannot
+    /// be kept current without that stream. For `PAUSE_TIME`, the agent does not try to cache that
+    /// data again, and sends queries for it to the servers.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
         for topic in self.topics_of(id) {
             self.pause(now, &topic);
@@ -436,7 +442,9 @@ impl Views {
         }
     }
 
-    /// Lists the topics whose views depend on the stream `id`.
+    /// Lists the cached data that needs the stream `id` to stay current. A stream of data changes
+    /// serves one entry, such as a service. A stream of an ACL token's permissions serves all the
+    /// entries that the token reads.
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
@@ -525,7 +533,8 @@ impl Views {
             let is_same_epoch = batch.end.epoch == current.epoch;
             is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
-        // Indexes from different clusters cannot be compared either.
+        // Ignore a batch with an outdated index only if it comes from the same cluster as the
+        // token's previous batch. The indexes of different clusters cannot be compared.
         let is_same_cluster = old_scope.is_some_and(|old| old.cluster == scope.cluster);
         let must_ignore_batch = is_same_cluster && is_outdated_batch;
         if !must_ignore_batch {

@@ -59,8 +59,8 @@ pub struct SealedRows {
     /// The data that a server has signed, so that other agents can verify `rows`. It holds a hash
     /// of the rows, their blocking-query index, and a time at which they were known to be current.
     pub seal: Seal,
-    /// A server's signature over `seal`. It lets other agents verify that `rows` came from a
-    /// server.
+    /// A server's signature over `seal`, which contains a hash of `rows`. It lets other agents
+    /// verify that `rows` came from a server.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -96,10 +96,11 @@ impl SealedRows {
 /// The moment at which a server last confirmed that data in the agent's cache was current.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
-    /// When the server confirmed the data, measured from the start of the agent.
+    /// When a server confirmed that the cached data was up to date, measured from the agent's
+    /// start.
     pub at: Duration,
-    /// How far the confirming server may itself have lagged behind the Raft leader. The cached data
-    /// may already have been this stale at the time `at`.
+    /// The server that reported the cached data as up to date may itself have lagged behind the
+    /// Raft leader by this much. So the data may already have been this stale at the time `at`.
     pub age: Duration,
 }
 
@@ -156,7 +157,9 @@ impl Stream {
 pub(super) struct TopicView {
     /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
-    /// For a view of a service, the newest list of its instances that a server has signed.
+    /// If this entry caches a service, the newest list of its instances that a server has signed.
+    /// The signature lets other agents trust the list when they fetch it from this agent during an
+    /// outage.
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
