@@ -141,8 +141,9 @@ impl View {
                 Body::BackupSchedule(self.backup_schedule()),
             ),
             Query::TxnBytes(query) => {
-                // The caller reserves this much memory before it runs the transaction. Operations
-                // that cannot be decoded produce no rows, so they count as an empty transaction.
+                // Returns the estimated size of the transaction's result in bytes, so that the
+                // caller can reserve memory before it runs the transaction. Operations that cannot
+                // be decoded produce no rows, so they count as an empty transaction.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (
                     NON_BLOCKING_INDEX,

@@ -52,7 +52,8 @@ pub(crate) struct WriteResults {
     bytes: usize,
 }
 
-/// The writes of one process, which is one run of a server or client agent.
+/// Tracks which writes from one process (one run of a server or client agent) count as already
+/// applied, so that a retried write is not applied twice.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
     /// The sequence number up to which, inclusive, the writes of this agent process are treated as
@@ -196,8 +197,9 @@ impl WriteResults {
 }
 
 impl Process {
-    /// Returns true if the write with this sequence number is a duplicate whose result is gone.
-    /// Either the process has promised not to retry it, or its result was dropped to save memory.
+    /// Returns true if a write with this sequence number must be treated as a duplicate, although
+    /// no result is stored for it. Either the sending agent has reported that it is done with that
+    /// number, or the write was applied and its result was dropped to save memory.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)

@@ -70,7 +70,9 @@ pub(crate) struct FrameMeta {
     pub flags: u8,
     /// The number of the frame; consecutive since the log was created.
     pub number: u64,
-    /// The end of the last frame that was durable when this frame was written.
+    /// How far the log had been synced when this frame (one batch of entries) was written. Recovery
+    /// uses this to tell whether an earlier, unreadable frame was damaged after its sync, or was
+    /// never completely written.
     pub synced: Position,
     pub hard_state: HardState,
     /// The log may have dropped the entries up to this index, because a snapshot contains them.

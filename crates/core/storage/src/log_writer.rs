@@ -17,8 +17,9 @@ use crate::options::{AppendError, Obstacle};
 use crate::segments::SegmentPlan;
 use crate::wal::Wal;
 
-/// How long the writer must have had no job before it treats the log as idle, and appends the
-/// closing frame that proves the last batch durable.
+/// How long the writer must have had no job before it treats the log as idle. It then appends an
+/// empty record (the closing frame), from which recovery after a crash can tell that the last batch
+/// of entries had been synced.
 const IDLE_AFTER: Duration = Duration::from_millis(200);
 
 /// How long the writer waits before it retries on a full disk.
@@ -33,7 +34,8 @@ pub enum LogJob {
     Compact(u64),
 }
 
-/// An event that the replica must know of.
+/// News from the log writer for the server's consensus code: whether a batch of entries is durable,
+/// and whether the disk can take more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
     /// The batch of log entries is durable. `is_space_low` is true while the disk has no room for
@@ -92,8 +94,9 @@ pub struct LogWriter<D: Disk> {
 /// A batch of Raft log entries that could not be written to the disk yet.
 #[derive(Debug)]
 enum WaitingBatch {
-    /// The batch waits for the segment that another thread is preparing, because creating a second
-    /// one would need more disk space.
+    /// The batch of entries does not fit into the current log file, and another thread is still
+    /// preparing the next one. The batch waits for that file, because creating a second one would
+    /// need more disk space.
     ForSegment(Batch),
     /// The batch waits until the disk can be written again; see [`Obstacle`].
     ForDisk(Batch),
@@ -188,8 +191,10 @@ impl<D: Disk> LogWriter<D> {
             return Ok(());
         }
 
-        // The closing frame lets recovery tell a corrupted last batch from one that was never
-        // synced. It is optional, so ignore temporary errors such as a full disk.
+        // Append an empty record (the closing frame) whose header says that the last batch was
+        // synced. If that batch is later unreadable, recovery then knows that it is corrupt, and
+        // not an unfinished write. The record is optional, so ignore temporary errors such as a
+        // full disk.
         let closed = self.wal.close_frame();
         if let Err(error) = closed
             && error.obstacle().is_none()

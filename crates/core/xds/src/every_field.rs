@@ -80,7 +80,9 @@ fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
 
 /// Like `add_cases`, but for a type of the HTTP API, which `schema` describes.
 fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec<Case>) {
-    // A schema does not say which strings a field accepts, so try keywords of several fields.
+    // The test needs a valid value for each field, but the API's schema does not say which strings
+    // a field accepts. So every string field is tried with all of these values, in the hope that it
+    // accepts one.
     let texts = json!([
         "v2",
         "/x",
@@ -284,8 +286,9 @@ fn who_ignores(
         // The first variation is the unmodified test mesh. The caller has already computed its
         // proxy configurations (`plain`), so do not compute them again.
         let before = if is_plain_mesh { None } else { outcome(&mesh) };
-        // Compare with the proxy configurations from before the field is set. If this variation of
-        // the mesh is invalid without the field, use those of the unmodified mesh (`plain`).
+        // To see whether the field at `pointer` has an effect, compare the proxy configurations for
+        // `mesh` before and after setting it. If `mesh` is invalid until the field is set, compare
+        // with `plain`, the configurations for the unmodified test mesh.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);
@@ -325,8 +328,10 @@ fn fixture() -> Fixture {
     serde_json::from_slice(include_bytes!("../testdata/mesh.json")).unwrap()
 }
 
-/// Asserts that the fields which are silently ignored are exactly those in `idle-fields.txt`. Each
-/// line there has a result of `who_ignores`, a space, and the field's JSON pointer.
+/// Tries each mesh setting in `cases`, and asserts that a proxy silently ignores it only as
+/// `idle-fields.txt` says. Each line of that file has a word, a space, and the setting's JSON
+/// pointer. The word says which proxy ignores the setting (`envoy`, `own-proxy` or `both`), or is
+/// `refused` if no tested value was accepted.
 fn check(cases: &[Case]) {
     let fixture = fixture();
     let plain = outcome(&fixture.mesh).unwrap();

@@ -82,8 +82,9 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // The agent reports an unregistered proxy only while it has no plan for that proxy.
-            // Nothing has been sent to Envoy then, so there is nothing to clean up.
+            // The agent sends this update only while it has no configuration (`Plan`) for the
+            // proxy. When it has one, it announces a deregistration by sending that configuration
+            // with `is_draining` set, which is what closes Envoy's listeners.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
@@ -159,8 +160,9 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Drops the old endpoints of each upstream that has had no healthy instance for a whole grace
-    /// period. Returns true if there was such an upstream.
+    /// When an upstream has no usable instance, its agents may just be restarting, so the xDS
+    /// client keeps the previous endpoints for a grace period. This drops those endpoints for each
+    /// upstream whose grace period has ended. Returns true if there was such an upstream.
     pub fn expire(&mut self, now: Duration) -> bool {
         let mut has_expired = false;
         for pool in &mut self.pools {

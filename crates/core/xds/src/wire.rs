@@ -67,8 +67,9 @@ impl Protocol {
         };
         received.advance(frame_bytes);
         if received.len() < frame_bytes {
-            // Copy the rest into a new buffer, so that an idle stream does not keep the memory of a
-            // large request. The condition keeps the copy smaller than the request just removed.
+            // Copy the remaining bytes into a new buffer, so that an idle stream does not keep the
+            // memory of a large request. Do so only if they are fewer than the bytes just decoded.
+            // Otherwise, a long queue of small requests would be copied again after each one.
             *received = BytesMut::from(&**received);
         }
         Ok(Some(request))
@@ -153,7 +154,7 @@ pub enum RequestError {
     Malformed(#[from] prost::DecodeError),
 }
 
-/// A client's request, in the same form for both variants of the protocol.
+/// A client's request, in the same form for delta xDS and state-of-the-world xDS.
 #[derive(Default)]
 pub struct Request {
     /// The client's description of itself, which only the first request of a stream must contain.

@@ -72,7 +72,9 @@ pub(super) fn diff(
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // A key that has not changed since an index had its present row at that index.
+        // `changed_since_from` and `changed_since_to` hold the old rows of the keys that have
+        // changed since each of the two compared indexes. If a map lacks this key, the key has not
+        // changed since that index, so use its current row.
         let present = || tables.kv.get(&key).cloned();
         let before = changed_since_from
             .get(name)
@@ -150,14 +152,15 @@ fn changed_after<'a>(
         changed.insert(key_history.key, row);
     }
 
-    // A single key's value at `index` is certain if the loop has found the key's history, or if its
-    // present row has not been modified since.
+    // For a query about a single key, the value at `index` is known if the key has a recorded
+    // history, or if its current row has not been modified since `index`.
     let is_single_key_known = has_found_history
         || kv
             .get(&target.key)
             .is_some_and(|row| row.modify_index <= index);
-    // A key that was deleted before `floor` may have left no trace. So for an older index, the only
-    // safe answer is one about a single key whose value is certain.
+    // The history may have forgotten keys that were deleted at or before the index `floor`. So
+    // refuse a query about an older index, unless it asks for a single key whose value at that
+    // index is known.
     let is_certain_below_floor = !target.is_prefix && is_single_key_known;
     if index < floor && !is_certain_below_floor {
         return Err(too_old(target, floor));
@@ -185,15 +188,19 @@ fn row_before(
         return Ok(Some(row.clone()));
     }
 
-    // If the change before `next` also came after `index`, the history has dropped it.
+    // `next` is the key's first recorded change after `index`, and `next.previous` is the index of
+    // the change before it. If that earlier change also came after `index`, the history must have
+    // dropped it, together with the value that the key had at `index`.
     if next.previous > index {
         return Err(HistoryError::ValueDropped {
             key: key.into(),
             index,
         });
     }
-    // The history is complete only after the index `floor`. If we do not know when the key last
-    // changed before `next`, the history may have dropped a change between `index` and `floor`.
+    // `next` is the key's first recorded change after the requested `index`. If it names no
+    // previous change, either there was none, or the history had already forgotten the key. Keys
+    // are forgotten only up to the index `floor`, so an `index` below that cannot be answered
+    // safely.
     let is_previous_unknown = next.previous == UNKNOWN_INDEX;
     if is_previous_unknown && index < floor {
         return Err(too_old(target, floor));
@@ -225,8 +232,9 @@ fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let nested_rules = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);
 
-    // A retention rule drops old changes, and they are still missing after the rule is removed. For
-    // each removed rule, `history.gaps` has the index up to which keys may be missing.
+    // A retention rule drops old changes from the history, and removing the rule does not bring
+    // them back. For each removed rule, `history.gaps` has its key prefix and the index up to which
+    // the history under that prefix may be incomplete.
     let gap_floors = history
         .gaps
         .iter()

@@ -56,7 +56,8 @@ pub(crate) struct HistoryTables {
     /// dropped.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
     /// One pair for each restore: the index at which the backup was taken, and the index at which
-    /// it was restored. The state of the keys between these two indexes is unknown.
+    /// it was restored. A restore discards the changes made in between, so the history cannot
+    /// answer queries about those indexes.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
@@ -128,8 +129,9 @@ impl HistoryTables {
         by: Authorship,
         keys: &KeyChanges,
     ) {
-        // The first recorded change moves the authorship into `self.last_by`, so that all changes
-        // of the write share one allocation.
+        // `by` says who made this write, and why. When the first change is recorded below, `by` is
+        // put into an `Arc` in `self.last_by`. All changes of the write then share that `Arc`,
+        // which saves memory.
         let mut pending_by = Some(by);
         let has_age_clock = ages.is_some();
         for (before, after) in keys {
@@ -156,8 +158,9 @@ impl HistoryTables {
             if last.is_some_and(|last| last.index == index) {
                 continue;
             }
-            // The index of the key's previous change, or 0 if none is known, lets a query tell when
-            // a change in between has been dropped.
+            // Each change stores the index of the key's previous change, or 0 if none is known. If
+            // the history later drops that previous change, a query can still tell from this index
+            // that a change is missing.
             let previous = last.map(|last| last.index).unwrap_or_default();
             let is_quick =
                 last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
@@ -239,8 +242,8 @@ impl HistoryTables {
         let Some((_, index, key)) = group.oldest() else {
             return;
         };
-        // If the key was written only once, its oldest change is usually stored in the key's row.
-        // Otherwise, the change is at the start of the key's list of changes.
+        // To save memory, the creation of a key can be recorded in the key's row instead of in a
+        // list of changes. Drop the oldest change from whichever of the two places holds it.
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             raise(&mut self.notes_dropped_through, index);
@@ -250,8 +253,9 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The key keeps its newer changes, so do not raise `group.rule.floor`. That index rises
-            // only when a key's last change is dropped, and the key vanishes from the history.
+            // The key keeps its newer changes, so return without raising `group.rule.floor`. That
+            // field is the index up to which whole keys may have vanished from the history, and
+            // this key has not vanished.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -317,7 +321,7 @@ impl HistoryTables {
             by: change.by.clone(),
         };
         // `row.creation` can be set only once. If it already holds a different time or author,
-        // return false, so that the caller stores the change outside the row.
+        // return false. The caller then records the key's creation in a separate list of changes.
         let stored = row.creation.0.get_or_init(|| creation.clone());
         *stored == creation
     }
@@ -384,8 +388,9 @@ impl HistoryTables {
         })
     }
 
-    /// Returns the list of past changes of each key that matches `target`, sorted by key. Keys that
-    /// were written only once usually have no list, and are then skipped.
+    /// Returns the list of past changes of each key that matches `target`, sorted by key. Skips the
+    /// keys that have no list because their only change, their creation, is recorded in their KV
+    /// row.
     pub(super) fn lists<'a>(
         &'a self,
         target: &'a KeyOrPrefix,
@@ -438,8 +443,10 @@ impl HistoryTables {
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // Turning the history off for `a/` is not enough if the backup has a rule for `a/b/`,
-        // because the longer prefix wins. So turn it off for such prefixes as well.
+        // A restore must not turn the KV history back on where it was off before, in `earlier`.
+        // Turning it off again for `a/` is not enough if the restored backup has a retention rule
+        // for `a/b/`, because the longer prefix wins. So turn it off for such longer prefixes as
+        // well.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -691,8 +698,8 @@ impl HistoryTables {
                 let is_next = self.groups.last().map_or(rule.prefix.is_empty(), |last| {
                     last.rule.prefix < rule.prefix && self.groups.len() < RULES_MAX
                 });
-                // Each change is filed under its rule as it is loaded, so all rules must come
-                // before the first change.
+                // A snapshot must list all retention rules before the first KV change, because
+                // loading a change assigns it to the rule that covers its key.
                 let has_changes = self.bytes() > 0;
                 if !is_next || has_changes || rule.limits.changes > CHANGES_MAX {
                     return false;
@@ -772,8 +779,9 @@ fn trim_changes(changes: &mut Changes, changes_max: usize) {
         .take_while(|change| change.is_quick)
         .count();
     if quick_count > QUICK_KEPT {
-        // Of a series of quick changes to a key, only the first and the newest `QUICK_KEPT` are
-        // kept. This function runs after each change, so there is only one change too many.
+        // A change is quick if it follows the key's previous change within `QUICK_MS`. Only the
+        // newest `QUICK_KEPT` of a series of quick changes are kept. This function runs after each
+        // change, so removing one is enough.
         let oldest_kept = changes.len() - QUICK_KEPT;
         changes.remove(oldest_kept - 1);
     }

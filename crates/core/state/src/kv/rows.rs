@@ -358,8 +358,9 @@ impl KvTables {
             let name = name_of(row.key());
             let is_repeated = names.last().is_some_and(|last| last.as_bytes() == name);
             if is_repeated {
-                // `name` is a key's first path segment, such as `a/`. This is the second key that
-                // starts with `name`, so skip all remaining keys that do.
+                // `name` is a key's first path segment, such as `a/`, and is already in `names`.
+                // Many more keys may start with it, so jump past them all instead of visiting each
+                // one.
                 let next_name = prefix_end(&full_key(name));
                 rows = self.rows.starting_at(next_name.as_slice());
             } else {

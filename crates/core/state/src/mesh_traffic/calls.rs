@@ -138,8 +138,8 @@ pub enum PairSelection {
     Failing,
 }
 
-/// The call statistics for the selected pairs of services. Times are in seconds since 1970,
-/// according to the leader's clock.
+/// The call statistics for the pairs of services that a reader has asked for with a
+/// `PairSelection`. Times are in seconds since 1970, according to the leader's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairList {
     /// The statistics for each pair of calling and called service, ordered by the called service

@@ -160,8 +160,9 @@ impl<'a> Listing<'a> {
             if !is_sidecar(row) {
                 return false;
             }
-            // The sidecars usually all proxy the same service. Skip the lookup if this sidecar
-            // proxies the same service as the previous one.
+            // The instances of one sidecar service usually all proxy the same destination. So call
+            // `has_own_row` only if this instance's destination differs from that of the previous
+            // instance.
             let destination = &row.proxy_destination;
             if last_destination != Some(destination) && !self.has_own_row(destination) {
                 return false;
@@ -323,7 +324,8 @@ impl<'a> Listing<'a> {
     }
 
     /// Returns the services that have matching instances, each with the health of those instances.
-    /// A name is spelled as in the first of them.
+    /// Service names ignore case, so the instances of one service may capitalise its name
+    /// differently. The result uses the spelling of the first matching instance.
     fn matching_services(
         &self,
         matches: impl Fn(&ServiceRow) -> bool,
@@ -481,8 +483,10 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if the query lists only failing rows, and the passing ones can be counted from
-    /// the size of the table. That count is right only if neither ACLs nor a search hide any rows.
+    /// Returns true if the query can be answered without reading the passing health checks. The
+    /// query must list only failing checks. The response still reports how many checks pass, and
+    /// that number can be taken from the table sizes only if neither ACLs nor a search hide any
+    /// rows.
     fn can_skip_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(

@@ -155,8 +155,9 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
         // The keys under both `a/` and `a/b/` are those under `a/b/`. The longer prefix sorts last,
         // so `max` picks it.
         let overlap = prefix_off.max(&scope.key);
-        // Skip `prefix_off` if it has no keys in common with `scope`, or if a more specific setting
-        // turns the history back on for the common keys.
+        // The KV history is turned off under `prefix_off`, and the error message can quote keys
+        // under `scope`. This prefix is no reason to hide the message if the two have no keys in
+        // common, or if a more specific setting turns the history back on for the common keys.
         if !scope.overlaps(prefix_off) || !tables.history.is_off(&overlap.0) {
             return false;
         }

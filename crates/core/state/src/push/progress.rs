@@ -19,7 +19,9 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
-/// The index that a sync reports for a failure that concerns no particular version of the keys.
+/// When a node fails to deliver KV keys to a file or a program, it reports the index of the values
+/// that failed. It reports this index instead if the failure has nothing to do with the values, for
+/// example because the node may not read the keys.
 const NO_VERSION: u64 = 0;
 
 /// An agent's report to the leader about how its node uses KV keys. It says which version of the
@@ -31,7 +33,7 @@ pub struct NodeReport {
     pub listeners: Vec<Listener>,
 }
 
-/// The latest report from one node, as the leader keeps it in memory.
+/// A node's latest report on how it uses KV keys, as the leader keeps it in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
@@ -89,14 +91,16 @@ impl HeldReport {
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
-    /// True if one of the node's health checks is critical. It is filled in only for
-    /// `PushQuery::Followers`, to choose the nodes that try new values first.
+    /// True if one of the node's health checks is critical. Such a node is not chosen to try out
+    /// new KV values ahead of the other nodes. Only the answer to `PushQuery::Followers`, which
+    /// lists the candidates for that choice, fills in this field.
     pub is_critical: bool,
     /// The node's synced prefixes that overlap the prefix which the caller asked about, each with
     /// the index of the newest change to a key in that overlap.
     pub prefixes: SortedMap<Key, Index>,
-    /// The ids of all running rollouts. A node that uses the values of any other rollout is out of
-    /// date.
+    /// The ids of all running rollouts. A rollout lets some nodes try new values before they are
+    /// written to the KV store. A node that still reports the id of an ended rollout counts as out
+    /// of date, because that rollout may have been cancelled.
     pub running: Vec<Index>,
 }
 
@@ -124,15 +128,17 @@ impl Follower {
     }
 }
 
-/// The version of the keys that a node's syncs must have applied for the node to be up to date.
+/// The version of the KV keys that a node must have delivered to its local files or programs in
+/// order to count as up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// The node must have applied all changes up to this index.
+    /// The node is up to date once it has applied all KV changes up to this index.
     Index(Index),
     /// The node must use the values of the rollout with this id.
     Rollout(Index),
-    /// The node must have read the keys at exactly this index. Later writes have replaced some of
-    /// the awaited values, so a node that read at a higher index may never have seen them.
+    /// A client is waiting for the KV write at this index to reach the node, but later writes have
+    /// replaced some of its values. The node counts as up to date only if it read the keys at
+    /// exactly this index, because a later read would have missed those values.
     Replaced(Index),
 }
 
@@ -181,8 +187,11 @@ impl TargetVersion {
     }
 }
 
-/// Determines whether a node has reached `target`, from `held`, its latest report to the leader.
-/// Each of the node's syncs gets a `NodeState`, and the node gets the worst of them.
+/// Determines whether a node has applied `target`, the version of the KV keys that it should have.
+/// `held` is the node's latest report to the leader.
+///
+/// A node can run several syncs, each of which delivers the keys under one prefix to files or a
+/// program. Each sync gets a `NodeState`, and the node gets the worst of them.
 pub fn progress(
     follower: &Follower,
     held: Option<&HeldReport>,
@@ -206,8 +215,9 @@ pub fn progress(
         }
         for sync in syncs {
             let state = sync_state(sync, &reaches_target);
-            // Only one error can be reported for the node, so prefer that of the worst sync. If
-            // that sync has no error message, the message of a milder sync remains.
+            // A node can run several syncs (tasks that deliver KV keys to files or programs), but
+            // `result` has room for only one error message. Prefer the message of the sync with the
+            // most severe `NodeState`, in which `Failed` ranks above `Behind`.
             let is_worst_so_far = state > NodeState::Current && state >= result.state;
             if is_worst_so_far && !sync.error.is_empty() {
                 result.error = format!("{}: {}", sync.name, sync.error);
@@ -221,15 +231,16 @@ pub fn progress(
     result
 }
 
-/// Looks for a cause that concerns the whole node, such as the node being down. Such a cause
-/// explains more than the error of a single sync, and replaces it in `result`.
+/// Checks whether a node lacks the KV values in `target` for a reason that concerns the whole node,
+/// such as the node being down. If so, stores that reason as the error in `result`.
 fn explain_for_whole_node(result: &mut NodeProgress, follower: &Follower, target: TargetVersion) {
     if follower.is_down && result.state != NodeState::Current {
         result.state = NodeState::Down;
         result.error = "the node is down".to_owned();
     } else if matches!(target, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
-        // The node will never get the awaited values, because its next read returns newer ones. So
-        // report a failure instead of letting the client wait.
+        // A client is waiting for a KV write to reach this node, but a later write has replaced the
+        // values. The node's next read will return the newer ones, so report a failure instead of
+        // letting the client wait.
         result.state = NodeState::Failed;
         result.error = "a later write has replaced the values".to_owned();
     } else if result.error.is_empty() && result.state == NodeState::Silent {

@@ -116,7 +116,8 @@ fn key_and_create_index(row: &Arc<KvRow>) -> (Key, Index) {
 /// being rolled out in steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeSteps {
-    /// The id and the edits of each rollout that has reached this node, but not yet the KV store.
+    /// The id and the edits of each rollout that this node is trying out. A rollout sends its edits
+    /// directly to selected nodes first, and writes them to the KV store only in its final step.
     pending: Vec<(Index, Vec<Edit>)>,
     /// The highest index at which a rollout that had selected this node wrote to the KV store. The
     /// node must ignore KV responses with a lower index, which would take it back to the old
@@ -258,8 +259,9 @@ fn node_steps(
         };
 
         if let Some(written_at) = rollout.written() {
-            // The rollout's values are now in the KV store. The node must ignore older answers from
-            // the store, or it would go back to the old values.
+            // This rollout has written its values to the KV store at the index `written_at`. Wake
+            // the node's blocking query, and tell the node to ignore KV responses with a lower
+            // index, which would take it back to the old values.
             query_index = query_index.max(written_at);
             steps.keys_index_min = steps.keys_index_min.max(written_at);
         } else if let Some(end) = &rollout.end {
@@ -267,7 +269,8 @@ fn node_steps(
             // to the stored values.
             query_index = query_index.max(end.index);
         } else {
-            // The rollout is still running, so send the node its edits.
+            // The rollout has selected this node to try its KV changes, which are not in the KV
+            // store yet. So include those changes in the answer to the node.
             query_index = query_index.max(selected_at);
             let edits = rollout
                 .edits_under(&prefix.0)

@@ -93,8 +93,9 @@ pub struct Rollout {
     pub by: Authorship,
     /// The number of KV keys that the rollout writes or deletes.
     pub keys: u64,
-    /// The index at which each step so far began. This can be one longer than `plan.steps`, because
-    /// a final step writes the values to the KV store.
+    /// The index at which each step of this rollout began. Each step in `plan.steps` lets more
+    /// nodes try the new values. One extra step then writes the values to the KV store, so this
+    /// list can be one longer than `plan.steps`.
     pub begun: Vec<Index>,
     /// When and how the rollout ended, or `None` while it is running.
     pub end: Option<End>,
@@ -221,7 +222,8 @@ impl Rollout {
         let mut followers = Vec::new();
         for node in pushes.follows.keys() {
             let is_registered = catalog.node(node).is_some();
-            // A node that has left the catalog will not report.
+            // A node that has left the catalog will not confirm the new values to the leader, so do
+            // not wait for it.
             if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
@@ -306,7 +308,8 @@ pub(super) fn conflict<'a>(
     ))
 }
 
-/// The buffered parts of a push that is too large for one Raft log entry.
+/// The parts received so far of a push (an atomic write of many KV keys) that is too large for one
+/// Raft log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
@@ -322,7 +325,9 @@ pub(crate) struct Staged {
 
 #[derive(Clone, Debug, Default)]
 pub struct PushTables {
-    /// The pushes that are still waiting for their last part, by their random ids.
+    /// A push (an atomic write of many KV keys) arrives in several parts if it is too large for one
+    /// log entry. This table holds the pushes whose last part has not arrived yet, by their random
+    /// ids.
     pub(super) staged: Table<u64, Staged>,
     /// The running rollouts and the most recently ended ones, by the index at which they began.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
@@ -447,8 +452,9 @@ fn staged_records(id: u64, staged: &Staged) -> impl Iterator<Item = PushRecord> 
     head.into_iter().chain(edits)
 }
 
-/// Returns the snapshot records of a rollout: the `Rollout` itself, and then one small record for
-/// each item of the fields that its encoding skips.
+/// Returns the snapshot records of a rollout. The first is the `Rollout` itself, without its
+/// `edits`, `critical`, `witnesses` and `scope`. Each item of those fields gets a record of its
+/// own, so that no record grows too large.
 fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord>; 5] {
     let edits = rollout
         .edits

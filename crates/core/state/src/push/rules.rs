@@ -119,8 +119,9 @@ fn undo_obstacle(
         return None;
     }
 
-    // Nobody else has changed the failed rollout's keys if their newest change, `last`, precedes
-    // the rollout, or is the rollout's own rollback at `end.index`.
+    // Find out whether anybody else has changed the keys since the failed rollout began. `last` is
+    // their newest change. It is older than the rollout if the rollout failed before writing to the
+    // KV store. It is at `end.index` if the rollout wrote the keys and then reverted them.
     let began_at = rollout.id;
     let is_unchanged_since = last.index < began_at || last.index == end.index;
     if end.is_undone && is_unchanged_since {
@@ -128,8 +129,9 @@ fn undo_obstacle(
     }
 
     let written_at = rollout.written()?;
-    // The undo must not bring back the values that the failed rollout wrote. `difference.before` is
-    // the row that the undo would restore for a key.
+    // A client wants to undo the newest KV change, which would put the row `difference.before` back
+    // for each key. Refuse if the failed rollout wrote one of those rows, because the bad values
+    // would return.
     let restores_failed_values = differences
         .iter()
         .filter_map(|difference| difference.before.as_ref())

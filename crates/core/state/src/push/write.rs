@@ -44,7 +44,8 @@ const RUNNING_MAX: usize = 8;
 const ENDED_MAX: usize = 16;
 /// The modify index that stands for a key that does not exist.
 const NO_SUCH_KEY: Index = Index(0);
-/// The error for a push whose stored parts do not match what its sender expects.
+/// A large write of many KV keys (a push) is sent in parts. This is the error if a part arrives and
+/// the earlier parts are not all stored, usually because they were discarded after a long pause.
 const PART_MISSING: &str = "a part of the push is missing: it has paused for too long";
 
 /// A command for a push, which writes many KV keys atomically, or for a rollout, which is a
@@ -185,8 +186,9 @@ fn try_apply(
             plan,
             ..
         } => {
-            // Take the stored parts out first, so that their memory is freed even if the push is
-            // refused below.
+            // This command completes a write of many KV keys, whose earlier parts are buffered in
+            // the tables. Take those parts out first, so that their memory is freed even if the
+            // write is refused below.
             let edits = take_edits(writer.tables, *id, prefix, *staged, edits)?;
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
             allowed?;
@@ -256,7 +258,9 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     let now_ms = tables.system.running_ms();
     let incomplete_pushes = tables.pushes.staged.clone();
     for (id, push) in incomplete_pushes.iter() {
-        // `push.wall_ms` is the time of the latest part, taken from the same clock as `now_ms`.
+        // `push` is a large KV write that arrives in parts, and `push.wall_ms` is when its latest
+        // part arrived, by the same clock as `now_ms`. After a long pause, assume that the sender
+        // has given up, and free the buffered parts.
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -494,8 +498,9 @@ fn begin(
         witnesses: Arc::default(),
         scope,
     };
-    // Start the first step. `advance` may store the rollout's author in its last argument. `by` is
-    // that author already, so the clone can be discarded.
+    // Start the rollout's first step. `advance` may overwrite its last argument with the rollout's
+    // author, so that the KV history names that author. Here `by` is that author already, so a
+    // temporary clone will do.
     advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
@@ -557,7 +562,8 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         return 0;
     }
 
-    // Since the rollout's final step, `rollout.edits` holds the edits that undo its write.
+    // When the rollout wrote its values to the KV store, `rollout.edits` was replaced by the edits
+    // that restore the old values. Apply those edits.
     let restored_keys = write_edits(writer, &rollout.edits).len();
     end(writer, rollout, Ending::Undone(cause.to_owned()));
     restored_keys

@@ -60,8 +60,9 @@ pub enum Query {
     Feed(Box<feed::FeedQuery>),
     /// A read of the change history of KV keys, or a preview of what a KV write would change.
     History(Box<history::HistoryQuery>),
-    /// A read about bulk KV writes, and about the nodes that sync the written keys to local files
-    /// or programs.
+    /// A read about pushes (atomic writes of many KV keys). For example, it lists the pushes that
+    /// are being rolled out in steps, or the nodes that copy the keys under a prefix to local
+    /// files.
     Push(Box<push::PushQuery>),
     /// The definitions of prepared queries.
     Prepared(PreparedRead),
@@ -146,7 +147,8 @@ impl Query {
 }
 
 /// The two indexes that matter for a blocking query: the one to report, and the one that decides
-/// whether the query stops waiting. They are found without running the query.
+/// whether the query stops waiting. They can differ, because the reported index of some queries
+/// also rises when rows outside the result change. Both are found without running the query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index that is reported to the client with the query's result. The result cannot change

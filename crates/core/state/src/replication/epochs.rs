@@ -45,7 +45,7 @@ impl Epochs {
     }
 
     /// Returns the ids of the epoch that contains the log index `index` and of all later epochs,
-    /// newest first.
+    /// newest first. An epoch is a stretch of the log between elections, restores or recoveries.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
         let first = self
             .0
@@ -120,8 +120,9 @@ impl Epochs {
     /// own, the oldest of these epochs gives up its id and is merged with the ones before it.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
-            // The list stays empty until all servers support tracking writes for replication.
-            // `begin_tracking` then adds its first element.
+            // The list of epochs stays empty until all servers support tracking writes for
+            // replication. Until `begin_tracking` has added the first epoch, there is nothing to
+            // do.
             return;
         };
         // The list must stay sorted by index. `first_index` is where the new leader's log entries

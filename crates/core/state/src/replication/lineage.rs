@@ -83,8 +83,9 @@ pub struct RowVersion {
     pub branch: u64,
 }
 
-/// Summarizes which writes a datacenter has made or replicated, by mapping each epoch id to the
-/// highest log index seen in that epoch.
+/// Summarizes which writes a datacenter has made or replicated. Each cluster's log is divided into
+/// epochs, the stretches between elections, restores and recoveries. This maps the id of each epoch
+/// to the highest log index seen in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct VersionVector(pub SortedMap<u64, Index>);
@@ -120,7 +121,8 @@ impl VersionVector {
         self.0.get(&epoch).is_some_and(|last| *last >= index)
     }
 
-    /// Returns the last write that this version vector includes from each epoch.
+    /// Returns the last write that this version vector includes from each epoch (a stretch of one
+    /// cluster's log between elections, restores or recoveries).
     fn last_writes(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,

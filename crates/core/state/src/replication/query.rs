@@ -32,8 +32,8 @@ pub struct CopyQuery {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub enum CopyDetail {
-    /// Returns no rows. The reply only says whether any replicated row has changed since the log
-    /// position in `CopyQuery::after`.
+    /// Asks the source datacenter only whether any row in `CopyQuery::scope` has changed since the
+    /// log position `CopyQuery::after`. The reply contains no rows.
     Position,
     /// Returns the rows that have changed since `CopyQuery::after`. Returns all rows if the
     /// answering datacenter does not remember its changes that far back.

@@ -52,7 +52,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     let head = head(view, &query.scope);
     let progress = progress_of_asker(view, query, &head);
     let has_news = !matches!(progress, Progress::UpToDate);
-    // An index above `asked_index` ends the blocking query.
+    // The replicating datacenter's blocking query ends when the answer's index exceeds
+    // `asked_index`. Keep the query waiting if that datacenter is up to date or ahead of this
+    // server, and end it otherwise.
     let index = match progress {
         Progress::UpToDate | Progress::Ahead => asked_index,
         Progress::Lacks(_) | Progress::Unknown => head.position.index.max(next_index),
@@ -94,19 +96,22 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     (index, Body::Copies(Some(changes.into())))
 }
 
-/// How far the asking datacenter has got, compared with this server.
+/// How far another datacenter has got in replicating this cluster's writes, compared with the
+/// writes that this server has applied.
 enum Progress {
     /// The asking datacenter has all changes, and the position that it has reached in this
     /// cluster's log needs no update.
     UpToDate,
-    /// It lacks the changes to these rows. If there are none, it only needs a new position.
+    /// The replicating datacenter lacks the changes to these rows. If the map is empty, that
+    /// datacenter only needs to be told a newer position in our log from which to continue.
     Lacks(SortedMap<RowId, Index>),
     /// The asking datacenter has received writes from another server of this cluster, and this
     /// server has not applied them yet. So the query keeps waiting. If it times out, the reply has
     /// all rows in this server's outdated state. That is harmless, because the asking datacenter
     /// ignores writes that it has already seen.
     Ahead,
-    /// What it lacks is not known, so it gets all rows.
+    /// This server cannot tell which changes the replicating datacenter lacks, so that datacenter
+    /// needs all rows.
     Unknown,
 }
 
@@ -114,7 +119,9 @@ enum Progress {
 /// replicated, with this server's own position in `head`.
 fn progress_of_asker(view: &View, query: &CopyQuery, head: &SourceHead) -> Progress {
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
-    // The position is useless if this cluster has lost that write, or was restored after it.
+    // `query.after` identifies the last of our writes that the other datacenter has replicated. If
+    // this cluster has lost that write, or has since been restored from a backup, we cannot tell
+    // which changes that datacenter lacks.
     let Some(after) = query.after.filter(|after| epochs.continues_from(*after)) else {
         return Progress::Unknown;
     };
@@ -157,8 +164,9 @@ fn last_write_index(view: &View, family: RowFamily) -> Index {
     let tables = view.copies();
     let last_change = tables.lines.of(family).log.last;
     match family {
-        // Events such as a restore raise `last_change`, but ordinary KV writes do not. Erasing old
-        // values counts as a write too, because other datacenters must replicate the erasure.
+        // For KV keys, `last_change` covers only events such as a restore, so also consider the
+        // newest ordinary KV write. Include the latest erasure of old values from the KV history
+        // too, because other datacenters must replicate it.
         RowFamily::Keys => last_change
             .max(view.kv().newest_index())
             .max(tables.erased_at),
@@ -224,8 +232,9 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
     }
 }
 
-/// True if the asking datacenter needs a new position even though no row has changed, for example
-/// because an election has begun a new epoch. `asked` is its current position.
+/// True if a replicating datacenter should get a reply even though no row has changed. `asked` is
+/// the position in our log up to which it has replicated, and the reply gives it a newer position
+/// to continue from. For example, it gets one after each election in this cluster.
 fn has_position_moved(
     view: &View,
     query: &CopyQuery,
@@ -242,8 +251,9 @@ fn has_position_moved(
             // datacenter would have to fetch all keys again. So send it a newer point each time
             // half of the buffer has been overwritten.
             let half_overwritten_at = view.journal().turned;
-            // Our reply to the replicating datacenter names the datacenters from which we replicate
-            // these keys ourselves. So send a new reply when our replication setup has changed.
+            // This datacenter may itself replicate the requested KV keys from other datacenters,
+            // and each reply lists those sources. So send a new reply when our replication setup
+            // has changed, to keep the receiver's list current.
             let replication_changed_at = view.copies().reconciled_at;
             half_overwritten_at.max(replication_changed_at) > asked.index
         }
@@ -291,7 +301,8 @@ fn changed_keys(view: &View, prefix: &Key, since: Index) -> Option<SortedMap<Row
     Some(ids)
 }
 
-/// Adds the caller's own ACL token to the reply, if that token exists.
+/// Adds the caller's own ACL token, if it exists, to the reply `changes`. A secondary datacenter
+/// asks for this when a client presents a token that has not been replicated there yet.
 fn add_own_token(view: &View, permissions: &Permissions, changes: &mut SourceChanges) {
     let id = RowId::acl(AclKind::Token, permissions.accessor());
     if let Some(token) = view.copied_row(&id) {
@@ -330,7 +341,9 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
 
     if *scope == CopyScope::Entries {
         for (id, deletion) in view.copies().deleted_intentions.iter() {
-            // Only for a deletion that was made here does `deletion.index` identify the write.
+            // The reply must identify the original write that deleted the intention. If `is_own` is
+            // set, that is our log entry at `deletion.index`. Otherwise the deletion was replicated
+            // from elsewhere and its original write is not recorded, so leave it out.
             if deletion.is_own {
                 let write = line.epochs.write_at(deletion.index);
                 changes.deleted_intentions.push((id.clone(), write));
@@ -350,8 +363,9 @@ fn add_purges(view: &View, prefix: &Key, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(RowFamily::Keys);
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // Send the narrower of the two prefixes, because the asking datacenter must not erase
-            // values outside `prefix`. `max` returns it, as `a/b/` sorts after `a/`.
+            // An operator has erased the old values under `target`, and the datacenter that
+            // replicates `prefix` from us must do the same, but only within `prefix`. So send the
+            // narrower of `target.key` and `prefix`. `max` returns it, as `a/b/` sorts after `a/`.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));

@@ -102,7 +102,8 @@ pub(crate) fn restore(
     // step.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
-    // Tokens and intentions can both grant access, so a missed deletion would be a security risk.
+    // If `repeats_deletions` is set, announce the recently deleted tokens and intentions to other
+    // datacenters again. A datacenter that missed such a deletion could keep granting access.
     // Intentions are stored in configuration entries.
     match family {
         RowFamily::Access if repeats_deletions => repeat_revocations(writer),

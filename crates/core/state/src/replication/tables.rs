@@ -168,8 +168,9 @@ impl Stream {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The version of the row that is not in use locally. For `ConflictKind::Replaced`, that is the
-    /// overwritten local row. Otherwise it is the other datacenter's row.
+    /// Of the two conflicting versions of a replicated row, the one that this datacenter does not
+    /// use. For `ConflictKind::Replaced`, that is the overwritten local row. Otherwise it is the
+    /// other datacenter's row.
     pub other: Option<VersionedRow>,
 }
 
@@ -306,12 +307,14 @@ impl CopyTables {
         (was_any_promoted && is_source_primary) || self.has_learned(scope)
     }
 
-    /// Returns the lineage of all writes in `scope` that this datacenter has made or replicated.
+    /// Returns version vectors that cover all writes in `scope` that this datacenter has made or
+    /// replicated.
     pub fn seen(&self, scope: &CopyScope) -> Lineage {
         self.lineage(scope, END_OF_LOG)
     }
 
-    /// Returns the lineage of the writes in `scope` that this datacenter has made itself.
+    /// Returns version vectors that cover the writes in `scope` that this datacenter has made
+    /// itself.
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -319,7 +322,8 @@ impl CopyTables {
         lineage
     }
 
-    /// Like `seen`, but leaves out this datacenter's own writes after the index `last`.
+    /// Returns version vectors that cover the writes in `scope` that this datacenter has
+    /// replicated, and its own writes up to the index `last`.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -327,8 +331,12 @@ impl CopyTables {
         lineage
     }
 
-    /// Returns the ids of this datacenter's epochs from `index` on, newest first. The feed of
-    /// changes uses them to detect that a client agent has seen writes that were later lost.
+    /// Returns the ids of this datacenter's epochs from `index` on, newest first. An epoch is a
+    /// stretch of the log between elections, restores or recoveries.
+    ///
+    /// A client agent that follows changes presents the last index that it has seen, with its
+    /// epoch. If that epoch is not in this list, the cluster may have lost writes that the agent
+    /// has seen.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
         // ACL objects have their own list of epochs (stretches of the log between elections,
         // restores and recoveries), because they can be restored alone. They are not streamed to

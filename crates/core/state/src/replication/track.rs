@@ -95,8 +95,8 @@ fn begin_tracking(writer: &mut Writer<'_>) {
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
     }
-    // Every server must pick the same random id for the first epoch, so take it from the cluster
-    // id, which is random and already replicated.
+    // The first stretch of the log (epoch) needs a random id, and every server must pick the same
+    // one. So take it from the cluster id, which is random and already replicated.
     let (_, epoch) = system.cluster_id.as_u64_pair();
     for family in RowFamily::ALL {
         let line = Arc::make_mut(&mut writer.tables.copies)
@@ -164,7 +164,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();
     if let Some((_, stream)) = stream {
-        // The row no longer matches its source, so all rows must be compared again.
+        // This row is replicated from another datacenter, but has been changed locally. Fetching
+        // only that datacenter's recent changes would not reveal the difference, so make
+        // replication fetch and compare all rows again.
         stream.lose_cursor(index);
     }
 
@@ -174,8 +176,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
-    // Each changed row sets either `log.floor` or `log.last` to `index`. If neither has that value
-    // yet, this is the first row that the Raft entry changes.
+    // The caller wakes the replicating datacenters only once for each Raft entry, at its first
+    // changed row. Both branches below store the entry's `index`, in `log.floor` or in `log.last`.
+    // If neither field has that value yet, this row is the first.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
         // The change log lists only rows that this datacenter owns, but a third datacenter that
@@ -183,8 +186,9 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
         // incomplete up to here, which makes that datacenter fetch all rows.
         log.floor = index;
     } else {
-        // A deleted token is logged even if another datacenter owns it, because a datacenter that
-        // missed the revocation would keep accepting the token.
+        // Add the row to the list of changes that other datacenters fetch from us. This includes a
+        // deleted token that we merely replicate, because a datacenter that missed the deletion
+        // would keep accepting the token.
         log.add(id, index);
     }
     is_first_of_entry

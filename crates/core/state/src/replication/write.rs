@@ -94,7 +94,8 @@ pub struct PlanPart {
     pub revision: Index,
     /// A random id that all parts of one list of replicated changes share.
     pub plan: u64,
-    /// The sequence number of this part within its plan, from 0.
+    /// A list of replicated changes (a plan) is stored in parts, one per log entry. This is the
+    /// number of this part, counted from 0.
     pub number: u64,
     pub changes: Vec<RowChange>,
     pub end: PartEnd,
@@ -104,8 +105,8 @@ pub struct PlanPart {
 /// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// Buffers the replicated changes in this log entry until a later entry ends with `Apply` or
-    /// `Finish`, so that they all take effect together.
+    /// Buffers this part's replicated changes instead of applying them. They take effect together
+    /// with those of a later part that is marked `Apply` or `Finish`.
     Hold,
     /// Applies the replicated changes in this log entry and those buffered from earlier entries,
     /// although more follow. This is used, for example, when there are too many changes to buffer
@@ -382,8 +383,9 @@ fn apply_changes<'a>(
     }
 }
 
-/// Adds the writes that the source has seen, if they are given, to those that this datacenter has
-/// replicated. Returns true if the stored lineage has changed.
+/// Merges `source_lineage`, the version vectors of the datacenter that we replicate from, into our
+/// own version vectors, which record the writes that we have replicated. Returns true if our
+/// vectors have changed.
 fn merge_lineage(writer: &mut Writer<'_>, source_lineage: Option<&Lineage>) -> bool {
     let may_forget_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
     let tables = copy_tables(writer);
@@ -392,7 +394,9 @@ fn merge_lineage(writer: &mut Writer<'_>, source_lineage: Option<&Lineage>) -> b
         tables.learned.merge(source_lineage);
     }
     if may_forget_epochs {
-        // Old epochs are folded into one to save space, and then need no entries of their own.
+        // A version vector has one entry for each epoch (one leader's stretch of a log). To save
+        // space, a datacenter merges its oldest epochs under one shared id. Remove the entries that
+        // the entry for that shared id already covers.
         tables.learned.forget_folded_epochs();
     }
     learned_before != tables.learned
@@ -423,7 +427,9 @@ fn may_mark_acl_as_copy(writer: &Writer<'_>, source_lineage: Option<&Lineage>) -
     // the mark if the primary sent no vectors, or objects that were created here would pass for
     // replicas.
     if source_lineage.is_empty() {
-        // Servers from before `LEVEL_DELETIONS` lack this check, and all must apply an entry alike.
+        // Older versions of Tribune mark the ACL tables as a replica even if the primary sent no
+        // version vectors. All servers must apply a log entry alike, so return true as they do
+        // until the cluster's log format has reached `LEVEL_DELETIONS`.
         return writer.tables.system.level < LEVEL_DELETIONS;
     }
     true
@@ -508,8 +514,9 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     };
 }
 
-/// Deletes `deleted_ids` and stores `rows` as ordinary local writes, not as replicated ones.
-/// Deletions come first, because a row may take the name of a deleted one.
+/// Accepts a secondary datacenter's side of a conflict by deleting `deleted_ids` and storing
+/// `rows`. These count as this datacenter's own writes, so other datacenters replicate them as
+/// usual. Deletions come first, because a row may take the name of a deleted one.
 fn adopt(
     writer: &mut Writer<'_>,
     rows: &[CopiedRow],

@@ -9,7 +9,7 @@ use crate::catalog::{CatalogCommand, CheckRow, CheckStatus, NodeRow};
 use crate::txn::{TxnOp, Verb};
 use crate::{Command, NodeName, SessionId, View};
 
-/// The effect that a write may have on sessions.
+/// Says which sessions may end when a pending write is applied.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SessionRisk {
     /// The sessions of all nodes that the write affects. A write affects a node if it changes the

@@ -107,7 +107,9 @@ impl RecentDeletions {
         }));
     }
 
-    /// Returns the deletions after `index`, oldest first, with only the keys the caller may read.
+    /// Returns the KV keys that were deleted after `index` because their sessions ended, oldest
+    /// first. Includes only the deletions that match `cause`, and only the keys that the caller may
+    /// read.
     pub fn after(
         &self,
         index: Index,

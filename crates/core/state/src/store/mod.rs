@@ -204,7 +204,9 @@ impl Store {
         applied
     }
 
-    /// Clones the tables that `command` may change, and whose old rows the journal needs.
+    /// Clones the tables that `command` may change, before it runs. Comparing the clones with the
+    /// tables afterwards gives the row changes for the journal, the buffer of recent changes that
+    /// client agents follow.
     fn state_before(&self, command: &Command) -> StateBefore {
         let is_kv = matches!(command, Command::Kv(_));
         let may_change_mesh = matches!(
@@ -303,8 +305,9 @@ impl Store {
         } else {
             Answers::Counted
         };
-        // To stay fast, replay does not record changes in the journal. Empty the journal, or a
-        // subscriber could read past this entry and silently miss its changes.
+        // `self.journal` is the buffer of recent row changes that client agents follow. To stay
+        // fast, this function does not add the entry's changes to it. So empty the buffer, or an
+        // agent could read past this entry and silently miss its changes.
         self.journal = FeedJournal::default();
         let (applied, _) = self.run(entry, answers);
         applied.events
@@ -390,7 +393,9 @@ impl Store {
         }
     }
 
-    /// Makes the journal start after the last applied entry, unless it has started already.
+    /// Tells the journal, the buffer of recent row changes that client agents follow, that it will
+    /// have all changes after the last applied entry. Does nothing if the journal has a starting
+    /// index already.
     fn ensure_journal_has_begun(&mut self) {
         self.journal
             .begin(Index(self.at.0 + self.tables.system.index_base));
@@ -531,8 +536,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, authorship: Author
     );
     let mut deletions = session::deleted_with_sessions(events).peekable();
     if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
-        // The command may have written other keys too. Record the two sets separately, so that only
-        // the session's keys get "session ended" as their default reason.
+        // Some keys were deleted because their session ended, but the command may have written
+        // other keys too. Record the two groups in the KV history separately, so that "session
+        // ended" is given as the reason only for the session's keys.
         let deleted_keys: SortedSet<&[u8]> = deletions
             .flat_map(|(_, keys)| keys)
             .map(Key::as_bytes)

@@ -6,7 +6,8 @@
 pub(super) struct Content {
     /// The first bytes of the file. All later bytes are zero.
     prefix: Vec<u8>,
-    /// The length of the file, which is at least the length of `prefix`.
+    /// The length of the file. It can exceed the number of bytes stored in `prefix`, and the
+    /// remaining bytes then read as zeroes.
     len: usize,
 }
 

@@ -35,7 +35,8 @@ pub enum PowerLoss {
     Lost,
     /// All unsynced changes are kept.
     Kept,
-    /// The changes before a random point are kept, and the later ones are lost.
+    /// The power loss keeps the unsynced changes up to a random point in their order, and loses the
+    /// later ones.
     Prefix,
     /// Each change is kept or lost at random, independently of the others.
     Reordered,

@@ -36,8 +36,9 @@ pub struct DiskState {
     pub faults: DiskFaults,
     /// How often each fault has had an effect in total.
     pub stats: DiskStats,
-    /// How often each fault has had an effect while `is_writing_file` was set. The simulator
-    /// reports this to show that a run has also tested faults in the middle of those writes.
+    /// How often each fault has had an effect while a server was writing a snapshot or an agent was
+    /// saving its registrations. The simulator reports this to show that a run has also tested
+    /// faults at those moments.
     pub stats_during: DiskStats,
     /// The simulator sets this while a server writes a snapshot or an agent saves its
     /// registrations. Faults then count in `stats_during` as well as in `stats`.
@@ -81,7 +82,7 @@ pub struct DiskFaults {
 /// - `PowerLoss` lets three calls succeed, and takes effect from the fourth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The power fails, and every later write or sync fails.
+    /// The power fails after `calls` more writes or syncs. Every later write or sync fails.
     PowerLoss { calls: u32 },
     /// The next sync fails and loses its writes.
     SyncFailure { calls: u32 },
@@ -423,8 +424,9 @@ impl DiskState {
     /// Simulates that a failed write may have written some of its bytes. The file never grows.
     fn maybe_write_part(&mut self, name: &str, at: u64, bytes: &[u8]) {
         let written_len = self.rng.index_below(bytes.len() + 1);
-        // A fault that a test has scheduled must have an exact effect, so it leaves no random part.
-        // For example, a read-only disk must write nothing.
+        // A failed write may still put some of its bytes into the file, at random. Do not simulate
+        // that while a test has scheduled a fault, which must have an exact effect. For example, a
+        // read-only disk must write nothing.
         let leaves_part = self.faults.planned.is_none() && self.rng.chance(HALF_PER_MILLE);
         if leaves_part
             && let Ok(file) = self.file_mut(name)

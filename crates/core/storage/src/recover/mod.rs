@@ -268,8 +268,9 @@ fn scan_segments(
 }
 
 impl Scan {
-    /// Reads the frames of one segment. A segment without frames is added to `self.trailing`,
-    /// unless it is the oldest, because a log has at least one segment.
+    /// Reads the frames of one segment (log file). A segment without frames is noted in
+    /// `self.trailing`, so that recovery deletes it later. The oldest segment is kept even if it is
+    /// empty, because a log has at least one segment.
     fn read_segment(
         &mut self,
         mut segment: Segment,
@@ -324,7 +325,8 @@ impl Scan {
     ) -> Result<u64, OpenError> {
         self.check_order(&header.meta, segment.number, file, offset)?;
 
-        // A segment tracks its highest entry index, which the 0 of an empty frame does not raise.
+        // The segment keeps the maximum of its frames' last entry indexes. For a frame without
+        // entries, use 0, which leaves that maximum unchanged.
         let last_index = entries.last().map_or(0, |entry| entry.index);
         self.supersede_replaced(segment, &header.meta, &entries);
         self.add_entries(&header.meta, entries, file, offset)?;
@@ -384,8 +386,8 @@ impl Scan {
                 reason,
             )
         } else {
-            // The synced data ends in a later segment than the last valid frame, so name that
-            // segment's first frame.
+            // The synced data ends in a later log file than the last valid frame. So report the
+            // first frame of that later file as the place of the corruption.
             corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
     }

@@ -213,7 +213,8 @@ pub(crate) fn remove_before(disk: &mut dyn Disk, index: u64) -> Result<(), DiskE
 
     verify(disk, &newest.file).map_err(|error| match error {
         SnapshotError::Disk(error) => error,
-        // This function can return only disk errors, so report damage as a failed check.
+        // The newest snapshot has failed verification. This function can return only a `DiskError`,
+        // so report the damage as an I/O error of an operation named "check".
         damage => DiskError::Io {
             call: "check",
             name: newest.file.clone(),

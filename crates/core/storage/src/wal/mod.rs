@@ -393,7 +393,9 @@ impl<D: Disk> Wal<D> {
 
     /// Ensures that the active segment has room for a frame, by starting another one if necessary.
     fn make_room_for(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
-        // Leave room for the closing frame that may follow `new` to prove that it was durable.
+        // When the log goes idle, it appends an empty closing frame, which tells recovery that the
+        // frame before it was synced. Leave room for one after `new`, unless `new` is itself a
+        // closing frame.
         let needed_bytes = if new.is_closing() {
             frame_bytes
         } else {
@@ -462,8 +464,9 @@ impl<D: Disk> Wal<D> {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
         let last_entry_index = new.entries.last().map(|entry| entry.index);
-        // A reset makes all stored entries obsolete, and a new leader's entries may overwrite the
-        // tail. Mark those with `supersede`, or compaction could not delete their files.
+        // A reset frame replaces all stored entries with a snapshot, and a new leader's entries may
+        // overwrite the newest stored ones. In both cases, mark the replaced entries as obsolete.
+        // Otherwise they would still count as needed, and compaction could not delete their files.
         if new.is_reset() {
             let first_index_of_log = 1;
             state.segments.supersede(first_index_of_log);

@@ -84,7 +84,8 @@ impl Listeners<'_> {
         // connections.
         let mut tcp_clusters = Vec::new();
         // Only an ingress gateway's listener gets an extra filter chain for trusted proxies. Such a
-        // listener has a single site, so the loop sets this variable at most once.
+        // listener has a single entry in `planned.sites`, so the loop sets this variable at most
+        // once.
         let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
@@ -180,7 +181,8 @@ impl Listeners<'_> {
         }
     }
 
-    /// Builds the filter chain that passes the connections for one site through `filters`.
+    /// Builds the filter chain that passes the connections for `site`, one service behind the
+    /// listener, through `filters`.
     fn chain(&self, planned: &Listener, site: &Site, mut filters: Vec<Filter>) -> FilterChain {
         let max_connections = planned.connections_max;
         let has_limit = max_connections > 0;
@@ -290,7 +292,7 @@ impl Listeners<'_> {
         })]
     }
 
-    /// Builds the resource with the HTTP routes of one site.
+    /// Builds the resource with the HTTP routes for `site`, one service behind a listener.
     fn route_table(
         &self,
         name: &str,
@@ -354,7 +356,8 @@ impl Listeners<'_> {
         Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
-    /// Builds the filter that handles HTTP for one site, with the route table `table_name`.
+    /// Builds the filter that handles HTTP for `site`, one service behind the listener. The filter
+    /// uses the route table `table_name`.
     fn connection_manager(&self, planned: &Listener, site: &Site, table_name: &str) -> HttpManager {
         let mut manager = HttpManager {
             access_log: self.access_log.to_vec(),
@@ -431,8 +434,11 @@ impl Listeners<'_> {
     }
 }
 
-/// Returns the name of a site's route table. An inbound table is not named after its listener, but
-/// ends with the fixed word `INBOUND`, by which the xDS session recognises it.
+/// Returns the name of the route table for `site`, one service behind a listener.
+///
+/// The name of an inbound table ends with `INBOUND` instead of the listener's name. The xDS session
+/// looks for that suffix, because it must empty an inbound table whose listener has been removed.
+/// Otherwise, open connections would keep using outdated intentions.
 fn route_table_name(listener_name: &str, role: Role, site: &Site) -> String {
     let suffix = if role == Role::Inbound {
         INBOUND
@@ -499,7 +505,9 @@ fn selects_site_by_sni(listener: &Listener) -> bool {
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
-    // A whole plan is draining while its proxy is deregistered from the agent.
+    // `is_draining` means that the proxy has been deregistered from its agent, and must stop
+    // accepting incoming calls. So add the name prefix of the further listeners that Envoy must
+    // close.
     if plan.is_draining {
         prefixes.push(prefix_to_close_when_draining(plan));
     }
@@ -561,7 +569,8 @@ fn stat_prefix(listener: &Listener, site: &Site) -> String {
         role if role == Role::Upstream || selects_site_by_sni(listener) => {
             format!("upstream.{service}.default.default.{datacenter}")
         }
-        // A sidecar's inbound listener, or an exposed path.
+        // The statistics of a sidecar's inbound listener, or of a listener for an exposed HTTP
+        // path, are named after the listener itself.
         _ => label(listener),
     }
 }

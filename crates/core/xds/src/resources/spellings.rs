@@ -146,7 +146,8 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
         // regular expression is part of a longer one.
         Some(pattern) => rewritten(&pattern.regex, &mut str::to_owned),
         None if !matcher.exact.is_empty() => escape(&matcher.exact),
-        // A test for a substring already finds a single value among the joined header values.
+        // Envoy joins the values of a repeated header with commas before it matches them. A
+        // substring test finds its text in any of those values, so it needs no rewriting.
         None if !matcher.contains.is_empty() => return header,
         // What remains is a test for a prefix or a suffix.
         None => format!(

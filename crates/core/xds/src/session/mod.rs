@@ -285,7 +285,8 @@ impl Session {
             .subscriptions
             .get(&kind)
             .filter(|subscription| subscription.unanswered.is_none())?;
-        // The root types are listeners and clusters, from which all other resources are reached.
+        // The first response for listeners or clusters (the root types) needs special care, because
+        // a new client waits for it before it starts.
         let is_first = kind.is_root() && !subscription.has_responded;
         let DueResources {
             mut resources,
@@ -304,7 +305,8 @@ impl Session {
             .collect();
 
         // A new client waits for its first lists of listeners and clusters, so send these even if
-        // they are empty. But an empty list must not stand in for resources that are held back.
+        // they are empty. But do not send an empty list if `due` has only postponed the resources
+        // until the client has the clusters that they refer to.
         let must_answer_first = is_first && is_all_sendable;
         let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
         if !has_news || self.must_wait_for_snapshot(kind, is_first, snapshot) {
@@ -337,8 +339,9 @@ impl Session {
         })
     }
 
-    /// Returns true if `snapshot` is too incomplete for a response of this type. `is_first` is true
-    /// for the first list of listeners or clusters.
+    /// Returns true if a response of the type `kind` must wait, because `snapshot` lacks resources
+    /// and the client would delete them or start without them. `is_first` is true for the first
+    /// list of listeners or clusters, which a new client starts with.
     fn must_wait_for_snapshot(
         &self,
         kind: ResourceType,
@@ -358,8 +361,9 @@ impl Session {
     /// `is_due_for_removal` then picks them. `is_first` is true for the first response of the type.
     fn may_remove(&self, kind: ResourceType, is_first: bool, snapshot: &Snapshot) -> bool {
         match kind {
-            // The first response removes no cluster. A client that has reconnected may still use it
-            // in old routes, which cannot be replaced until it subscribes to them again.
+            // The first response removes no clusters. A client that has reconnected may still have
+            // old routes that use them, and we cannot replace those routes until the client has
+            // subscribed to routes again.
             Clusters => snapshot.is_whole() && !is_first && self.has_current_routes(snapshot),
             Listeners => true,
             // The client unsubscribes from these by itself once no listener or cluster refers to
@@ -517,8 +521,9 @@ impl Session {
         self.has_answered(Clusters, cluster) && !awaits_endpoints
     }
 
-    /// Returns true if the client has accepted or rejected the real endpoints of a cluster. A
-    /// rejection counts too, so that a bad list does not block other resources forever.
+    /// Returns true if the client has accepted or rejected a cluster's list of endpoints, and not
+    /// just an empty placeholder list. Routes and listeners that use the cluster normally wait for
+    /// this. A rejection counts too, or a bad list would delay them forever.
     fn has_endpoints(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
         // as a placeholder. Return false while the client has only that placeholder, even if it has
