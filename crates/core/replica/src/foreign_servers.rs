@@ -55,8 +55,8 @@ pub enum Refusal {
          them, delete its directory, and give it a name of its own"
     )]
     Copied {
-        /// The address of the other server that uses the same data. That server keeps running,
-        /// normally because it was running first.
+        /// Two servers run with copies of one data directory, and one of them is refused. This is
+        /// the address of the one that keeps running.
         address: String,
     },
     /// A running server has the same name, node ID or address as the refused server.
@@ -161,7 +161,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other_servers,
         });
     }
-    // A server that only wants to join sends the cluster's id too, but has no data to compare yet.
+    // The last step checks whether either server has outdated data. Skip it if one of them only
+    // wants to join the cluster, because that server has no data yet.
     if !own_hello.is_member || !other.is_member {
         return Comparison::Same;
     }
@@ -194,8 +195,9 @@ fn compare_recoveries(own_hello: &Hello, other: &Hello) -> Comparison {
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process is preferred, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
-    // The process with the lower rank wins, and `false` sorts before `true`. The random process id
-    // breaks a tie.
+    // Two processes run with copies of one data directory, and the one with the lower rank keeps
+    // running. A process that knows of a leader ranks lower, because `false` sorts before `true`.
+    // The random process id breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {
         return Ok(());

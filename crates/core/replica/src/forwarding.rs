@@ -302,8 +302,9 @@ impl Forwarding {
         replaced.map(|earlier| self.fail_replaced(key, &earlier))
     }
 
-    /// Returns the error answer for `earlier`, a request that a retry has replaced under `key`. If
-    /// a leader may have applied `earlier`, the same now holds for the retry.
+    /// Returns the error answer for `earlier`, a waiting request that a retry has replaced under
+    /// `key`. If a leader may already have applied `earlier`, this also marks the retry as possibly
+    /// being in the Raft log, because both stand for the same write.
     fn fail_replaced(&mut self, key: RequestKey, earlier: &WaitingRequest) -> ClientAnswer {
         self.waiting_bytes -= earlier.bytes;
         if let Some(replacement) = self.waiting.get_mut(&key) {

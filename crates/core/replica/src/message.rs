@@ -50,8 +50,9 @@ pub enum MessageBody {
     Hello(Box<Hello>),
     /// Tells the receiver that the sender refuses to have it in the cluster.
     Refuse {
-        /// The process id with which the receiver asked to take part in the cluster. A receiver
-        /// that has restarted since ignores this refusal, whose reason may not apply any more.
+        /// The random id that the refused server chose at startup, and sent when it asked to take
+        /// part in the cluster. If that server has restarted since, it has a new id and ignores
+        /// this refusal, whose reason may not apply any more.
         process: u64,
         why: Refusal,
     },

@@ -64,8 +64,8 @@ struct Duplicate {
 /// server has moved, or its data directory was copied.
 #[derive(Debug, PartialEq)]
 pub(crate) enum DuplicateVerdict {
-    /// The server has moved to a new address. Its Raft id is being used from there, and no more
-    /// messages arrive from the old address.
+    /// The server has moved. Messages with its Raft id arrive from a new address, and no more
+    /// arrive from the old one.
     Moved(Hello),
     /// Two processes with the same Raft id are running at once, so the newer one must be using a
     /// copy of the original's data directory. The string is the address of the original.

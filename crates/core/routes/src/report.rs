@@ -67,8 +67,9 @@ pub struct Health {
     pub is_outdated: bool,
     /// The number of routes that answer 503 instead of serving requests.
     pub closed_routes: usize,
-    /// The number of warnings about service tags that could not be used. Each means that a route
-    /// answers 503, or that a route or an instance is excluded from routing.
+    /// The number of warnings about service tags that the load balancer could not use. It counts
+    /// only problems that affect routing: a route answers 503, or a route or an instance is left
+    /// out.
     pub refused_tags: usize,
 }
 

@@ -106,8 +106,9 @@ impl<K, V> SortedMap<K, V> {
         // `compare` never returns `Equal`, so the search ends just after the last key for which
         // `is_low` is true.
         let (Ok(at) | Err(at)) = self.search_by(compare);
-        // Step back by one entry. The search ends at offset 0 only if `is_low` is true for no key,
-        // so the entry is in the same chunk.
+        // The wanted entry is the one just before `at`, in the same chunk. `search_by` picks a
+        // later chunk only if that chunk's first key satisfies the predicate `is_low`. So the
+        // offset is 0 only if no key in the map satisfies it.
         let offset = at.offset.checked_sub(1)?;
         Some(self.entry_at(Position { offset, ..at }))
     }

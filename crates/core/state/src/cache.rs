@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 pub struct Cache<K, V, const SIZE_MAX: usize> {
     young: BTreeMap<K, Entry<V>>,
     old: BTreeMap<K, Entry<V>>,
-    /// The total size of the values in `young`.
+    /// The total size of the values in `young`, the map of the most recently used values. When this
+    /// size reaches half of `SIZE_MAX`, `young` replaces `old`, whose values are dropped.
     young_size: usize,
 }
 

@@ -216,8 +216,8 @@ impl Membership {
             .introductions
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
-        // If no message from `member` was ever received, assume that it is running. It may be this
-        // very server, which sends no messages to itself.
+        // A server sends no messages to itself, so `heard_at` is `None` if `member` is this very
+        // server. A member without any received message therefore counts as running.
         self.heard_at(member)
             .is_none_or(|heard_at| heard_at >= new_appeared_at + BOTH_RUN_AFTER)
     }
@@ -236,7 +236,8 @@ impl Membership {
     /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        // Tests with a fixed list of members have no `own_hello`, and store no introductions.
+        // `own_hello` is the `Hello` message that describes this server. It is `None` in tests with
+        // a fixed list of members, and the `Hello` messages of other servers are then not stored.
         let is_other_server = self
             .own_hello
             .as_ref()

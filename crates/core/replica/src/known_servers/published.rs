@@ -27,8 +27,8 @@ pub(crate) struct DriverState {
     /// The names of the voters and learners at the last call of `changed_names`. They are kept to
     /// detect a change.
     names: MemberNames,
-    /// True once the network layer has been given this server's `Hello` message, which it sends
-    /// first on every new connection.
+    /// True once the network layer has been given this server's `Hello` message. The network layer
+    /// sends that message first on every new connection.
     pub(super) is_introduced: bool,
     /// The cluster of this server.
     cluster: Option<ClusterTag>,
@@ -93,7 +93,8 @@ impl DriverState {
         if members.is_changing() {
             return None;
         }
-        // Each tick calls this function, so the usual case builds no lists.
+        // Each tick calls this function, and the members' names rarely change. So check for a
+        // change before allocating new lists of names.
         if have_names(view, &members.voters, &self.names.voters)
             && have_names(view, &members.learners, &self.names.learners)
         {

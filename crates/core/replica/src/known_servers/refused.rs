@@ -83,8 +83,9 @@ impl RefusedServers {
     }
 }
 
-/// True if the refused server must be told this reason in a message. It can work out the other
-/// reasons by comparing its own `Hello` message with this server's.
+/// True if a server that is refused a place in the cluster needs a message to learn the reason,
+/// `refusal`. For the reasons that are not listed here, the refused server can compare its own
+/// `Hello` message with this server's, and reach the same conclusion.
 fn must_be_sent(refusal: &Refusal) -> bool {
     matches!(
         refusal,

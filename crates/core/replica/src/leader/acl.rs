@@ -96,14 +96,16 @@ impl AclTasks {
                 if used.accessor != accessor {
                     return false;
                 }
-                // A rule may be listed once for requests with a token, and once for requests
-                // without one. `used.client` is set only for the latter.
+                // Once the response is half full, add only the ACL rules that are not in it yet. A
+                // rule's use by requests without a token counts as different from its use by
+                // requests with one.
                 let is_without_token = used.client.is_some();
                 let is_new_rule = listed_rules.insert((is_without_token, used.rule.clone()));
                 is_new_rule || response_bytes < ANSWER_BYTES_MAX / 2
             });
             response_bytes += encoded_bytes(&report);
-            // The response is full, so this agent and all later ones are left out.
+            // The response lists each agent's use of ACL rules, sorted by node name. Once it
+            // reaches its size limit, leave out the remaining agents.
             if response_bytes >= ANSWER_BYTES_MAX {
                 break;
             }

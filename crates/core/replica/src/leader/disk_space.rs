@@ -43,7 +43,7 @@ impl From<LogEvent> for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if the disk is nearly or completely full. False if it is unwritable for another reason.
+    /// True if the disk is nearly or completely full.
     pub fn is_short(self) -> bool {
         matches!(self, DiskSpace::Low | DiskSpace::Exhausted)
     }
@@ -123,7 +123,8 @@ fn frees_space(command: &Command) -> bool {
     }
 }
 
-/// Like `frees_space`, for a command that replicates data between datacenters.
+/// True if the leader may admit this cross-datacenter replication command while disk space is low.
+/// That mainly applies to commands that only delete data.
 fn copy_frees_space(command: &CopyCommand) -> bool {
     match command {
         CopyCommand::Store(part) => !part

@@ -121,8 +121,8 @@ impl Leader {
         self.propose_own(context, commands);
     }
 
-    /// Returns the facts that decide whether the cluster accepts writes. It refuses them in
-    /// standby, and also while Consul servers in the gossip pool could elect a rival leader.
+    /// Returns the facts that decide whether the cluster accepts writes: the cluster's mode, and
+    /// whether Consul servers in the gossip pool could elect a rival leader.
     pub fn serving_policy(&self) -> ServingPolicy {
         ServingPolicy {
             mode: self.state.mode,

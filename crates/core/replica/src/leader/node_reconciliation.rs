@@ -127,8 +127,8 @@ pub(crate) struct PoolNodes {
     /// copied from `members`, so that the check on every write need not scan the whole pool.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
-    /// True once `members` is known to contain every member of the gossip pool. `replica::cluster`
-    /// reads this to decide whether to start or abandon a cluster.
+    /// True once `members` is known to contain every member of the gossip pool. Until then, a new
+    /// server cannot tell whether the pool already contains a cluster that it should join.
     pub is_complete: bool,
     /// The lower-case names of the nodes that are waiting to be compared with the gossip pool.
     queue: BTreeSet<NodeName>,
@@ -191,8 +191,9 @@ impl PoolNodes {
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // A proposal from an earlier term may have been lost, so `tick` must not wait for it to be
-        // applied.
+        // `tick` pauses until this server's last catalog correction, at the log index
+        // `written_through`, has been applied. An entry from an earlier term may have been lost, so
+        // stop waiting for it.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -391,7 +392,8 @@ impl PoolNodes {
 
 /// True if the catalog needs no correction for this member of the gossip pool.
 fn agrees_with_catalog(view: &View, member: &PoolMember) -> bool {
-    // The commands are not applied, so any datacenter name will do.
+    // `commands_for_member` builds the commands that would correct the catalog. This function only
+    // checks whether there are any, so the datacenter name in them does not matter.
     let any_datacenter = "";
     commands_for_member(view, member, any_datacenter).is_empty()
 }

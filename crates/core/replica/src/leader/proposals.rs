@@ -56,7 +56,8 @@ impl Proposals {
         self.queue.is_empty()
     }
 
-    /// Queues a write until the log may accept it.
+    /// Queues a write that cannot be appended to the Raft log yet, for example because too many
+    /// earlier entries are still waiting to be synced to disk.
     pub fn queue(&mut self, write: PendingWrite, bytes: usize) {
         self.queue_bytes += bytes;
         self.queue.push_back(QueuedWrite { bytes, write });

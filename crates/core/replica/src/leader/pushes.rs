@@ -29,8 +29,9 @@ use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum size of one node's status report. Agents keep their reports below this size.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory limit for the nodes' status reports. Above half of it, the leader stores new reports
-/// in a shortened form.
+/// The memory limit for the reports in which nodes tell the leader which versions of KV keys they
+/// have applied. Above half of this limit, the leader begins to leave details out of new reports,
+/// starting with the list of clients that watch keys.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 /// The approximate size limit for a page of the nodes' reports, and for a log entry that records
 /// which key prefixes they sync. Nodes that do not fit go into the next page or log entry.
@@ -247,8 +248,10 @@ impl Pushes {
         failures
     }
 
-    /// Forgets the reports of nodes that have gone silent. Returns the commands that store which
-    /// key prefixes the nodes sync, and those that advance or stop rollouts.
+    /// Does the leader's periodic work for the nodes that sync KV keys to files. It forgets the
+    /// sync status of nodes that have stopped reporting. It returns the commands that store which
+    /// key prefixes the nodes sync, and those that advance or stop rollouts (changes of keys that
+    /// reach the nodes in steps).
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
         let is_idle =
             self.reports.is_empty() && self.changed_nodes.is_empty() && self.steps.is_empty();
@@ -356,8 +359,9 @@ impl Pushes {
             return stop_reason(&worst, is_late, timeout).map(Verdict::Stop);
         }
 
-        // Phase 2: wait for the `hold` time. Then stop the rollout if a health check has turned
-        // critical or a service has disappeared.
+        // Phase 2: the nodes have applied the new values. Wait for the duration `hold`, so that any
+        // harm has time to show. Then stop the rollout if a health check on those nodes has turned
+        // critical, or a service has disappeared.
         let all_applied_at = *times.all_applied_at.get_or_insert(now);
         let hold_end = all_applied_at + hold;
         if now < hold_end {
@@ -414,8 +418,10 @@ impl Pushes {
         rollout: &Rollout,
         followers: &[Follower],
     ) -> Option<NodeProgress> {
-        // A rollout writes its values to the KV store only in its last step. After that write,
-        // nodes report the write's Raft index. Before it, they report the rollout's id.
+        // Each node tells the leader which version of the keys it has applied. A rollout delivers
+        // new values to the nodes in steps, and writes them to the KV store only in its last step.
+        // Until that write, the rollout's id identifies the new version. Afterwards, the write's
+        // index does.
         let goal = match rollout.written() {
             Some(index) => TargetVersion::Index(index),
             None => TargetVersion::Rollout(rollout.id),
@@ -441,8 +447,8 @@ impl Pushes {
 }
 
 impl StoredReport {
-    /// Returns the node's stored sync status, together with the time since that status last
-    /// changed.
+    /// Returns the node's report of which versions of KV keys it has synced to its files, together
+    /// with the time since those versions or their status last changed.
     fn with_age(&self, now: Duration) -> HeldReport {
         let age_ms = now.saturating_sub(self.changed_at).as_millis();
         HeldReport {

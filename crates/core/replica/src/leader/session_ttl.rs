@@ -23,8 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
-    /// Sessions whose destruction has been proposed, and may already be in the log. `disarm`
-    /// removes a session when it has ended, and `arm` when its TTL restarts.
+    /// Sessions whose destruction has been proposed, and may already be in the log. The leader
+    /// refuses to renew them, because they are about to end.
     ending: SortedSet<SessionId>,
     /// The sessions that may be ended by a write that is in the log but not applied yet, such as
     /// the deregistration of their node. The value is the log index of that write.

@@ -378,8 +378,10 @@ impl Writes {
         });
     }
 
-    /// Records the free disk space. From the time `takeover_until` on, this also refuses the queued
-    /// writes for which there is no room. Before that time, they wait for the next leader.
+    /// Records the free disk space, and refuses the queued writes for which there is no room.
+    ///
+    /// A leader that is short of space may be about to hand the leadership to a server that has
+    /// more. So no queued write is refused before the time `takeover_until`.
     pub fn set_disk_space(
         &mut self,
         disk_space: DiskSpace,

@@ -44,8 +44,9 @@ pub enum RateVerdict {
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The number of requests that the bucket allows right now. Negative if requests have borrowed
-    /// from the empty bucket.
+    /// The number of requests that the bucket allows right now. It can be negative, because a
+    /// client that has used less than its fair share of the rate may be admitted even when the
+    /// bucket is empty.
     available: f64,
     refilled_at: Duration,
 }
@@ -151,7 +152,8 @@ struct FairLimit {
     /// Divides the overall rate equally among the ACL tokens that were used recently. For requests
     /// without a known ACL token, the client's IP address takes the place of the token.
     by_token_or_address: Shares<AccessorOrAddress>,
-    /// One share for each client IP address, whichever ACL tokens it uses.
+    /// Divides the overall rate equally among the recently active client IP addresses, whichever
+    /// ACL tokens they use.
     by_address: Shares<Option<IpAddr>>,
 }
 
@@ -221,8 +223,9 @@ fn may_borrow(overall: &RateLimit, token_share: &RateLimit, address_share: &Rate
     if has_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // A client may exceed the overall limit only so that other clients cannot lock it out. If no
-    // other ACL token or address is active, that reason does not apply.
+    // This client has not used up its share of the rate. If other clients are active, they may have
+    // exhausted the overall limit, so let this one exceed it. A client that is alone has exhausted
+    // the limit itself, and gets no exception.
     has_other_tokens || has_other_addresses
 }
 

@@ -72,8 +72,9 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     } else {
         Some(stored_id)
     };
-    // `is_joining` keeps a server from introducing itself to others while it is still searching the
-    // gossip pool for a cluster. This server has finished that search.
+    // `is_joining` is false, because this server has finished searching the gossip pool for a
+    // cluster. During that search, the flag keeps a server from sending `Hello` messages, so that
+    // the wrong cluster cannot add it as a member.
     WantedCluster {
         id,
         is_joining: false,
@@ -99,7 +100,9 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
             recoveries,
             is_temporary: replica.config.is_temporary,
         };
-        // A cluster that an operator has rebuilt from a server's data is not announced as new.
+        // The gossip tag `New` tells other agents that this cluster may still discard its data and
+        // join another one. Do not use it for a cluster that an operator has rebuilt after an
+        // outage.
         let was_recovered = recoveries > 0;
         return if !was_recovered && is_disposable(replica) {
             ClusterTag::New(cluster)
@@ -128,7 +131,9 @@ fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {
         return false;
     }
-    // A lone server that moves to a larger cluster registers its services there, so none is lost.
+    // Services in the catalog normally count as user data, which forbids discarding this cluster.
+    // But if this server is alone and has found a larger cluster to join, its agent will register
+    // the same services there. So ignore the services on its own node.
     let moving_server = knows_larger_cluster(replica).then_some(replica.config.id);
     let view = replica.log.view();
     if has_user_data(view, moving_server) {
@@ -170,7 +175,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         // clusters.
         is_young(replica) || is_unused(replica)
     } else {
-        // The setting `start_in_standby` keeps a new cluster empty until Consul's data is migrated.
+        // With the setting `start_in_standby`, an unused cluster refuses ordinary writes, so that
+        // it stays empty until Consul's data is migrated into it.
         tasks.pool.asks_for_standby(cluster) && is_unused(replica)
     };
     if needs_standby && autopilot::level(replica) >= LEVEL_STANDBY {
@@ -182,8 +188,9 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if no user seems to have stored anything in the cluster, whatever its age. The caller uses
-/// this to decide whether a new cluster should refuse writes for the time being.
+/// True if no user seems to have stored anything in this cluster. An empty cluster may have formed
+/// by accident beside the real one, or may be waiting for data from Consul. The caller then makes
+/// it refuse writes.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
@@ -295,8 +302,9 @@ pub(super) fn give_way(
     members: &Members,
     tag: ClusterTag,
 ) -> Result<(), Fatal> {
-    // This server may delete its data only if its cluster has just started and holds no user data.
-    // Its gossip tag is `ClusterTag::New` only in that case (see `is_disposable`).
+    // This function decides whether this server deletes its data in order to join an established
+    // cluster. That is safe only if its own cluster has just started and holds no user data, which
+    // is what the gossip tag `ClusterTag::New` means.
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
@@ -344,8 +352,9 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     if !replica.log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
-    // Keep the Raft log unless it is known to be useless. This server might already be a member of
-    // the formed cluster, and merely lag behind.
+    // To join a cluster that other servers have formed, this server would delete its Raft log. Do
+    // that only if the log is known to be useless, because this server might already be a member of
+    // that cluster, and merely lag behind.
     let is_log_useless = is_forming_alone(replica, members) || is_refused_as_unformed(replica);
     if !is_log_useless {
         return Ok(());

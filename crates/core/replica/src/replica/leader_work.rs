@@ -50,8 +50,8 @@ pub(super) fn request(
     // Any server can list the members itself, if the client accepts a stale answer.
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
-        // Give the request a unique id, so that it can be retried after a change of leader. The
-        // only server of a cluster never loses its leadership, so it needs none.
+        // Give the request a unique id, so that it can be retried after a change of leader. In a
+        // cluster of one server the leader never changes, so requests need no id.
         let origin = match origin {
             None if replica.log.consensus.has_peers() => Some(replica.requests.forwarding.begin()),
             origin => origin,
@@ -217,8 +217,9 @@ fn close_origin(replica: &mut ReplicaState, origin: Option<Origin>) {
     }
 }
 
-/// Queues a request that this leader cannot finish, so that it is sent to the next leader. If an
-/// earlier copy of the request is queued already, that copy fails.
+/// Queues a request that this leader cannot finish, so that it is sent to the next leader. A client
+/// agent resends a request after losing its connection, so an earlier attempt may be queued
+/// already. That attempt is replaced, and answered with an error.
 fn queue_for_next_leader(
     replica: &mut ReplicaState,
     origin: Origin,
@@ -281,8 +282,8 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             start_write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
-            // A signal that has started a transfer of leadership gets no response. The forwarding
-            // server repeats it to the next leader, which reports the outcome.
+            // If the forwarded request has started a transfer of leadership, send no response. The
+            // forwarding server repeats the request to the next leader, which reports the outcome.
             if let SignalProgress::Finished(outcome) = carry_out_signal(replica, &signal) {
                 let response = LeaderResponse {
                     process,
@@ -317,8 +318,9 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// Carries out a signal, which the leader handles in memory, without a log entry. A follower gets
-/// here only for `Signal::Members` with a client that accepts a stale answer.
+/// Carries out a `Signal`: a request that the leader handles in memory, without a log entry, such
+/// as the renewal of a session. A follower calls this only to list the members for a client that
+/// accepts a stale answer.
 fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgress {
     // The data format that the cluster has enabled, including an upgrade that is not applied yet.
     let cluster_level = autopilot::level(replica);
@@ -363,8 +365,8 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
             let now = replica.clock.now();
             let needs_another_report = !state.pushes.keep(now, replica.log.view(), report);
             if needs_another_report {
-                // Despite its name, `NotFound` is not an error here. It asks the agent to repeat
-                // this report soon, for example because the leader had no room to store it.
+                // Despite its name, `NotFound` is not an error here. It asks the agent to send its
+                // sync status again soon, for example because the leader had no room to store it.
                 SignalOutcome::NotFound
             } else {
                 SignalOutcome::Done
@@ -384,8 +386,8 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
             state.tokens.keep(node, tokens);
             SignalOutcome::Done
         }
-        // Proxies report the calls between services. `Signal::Traffic` and `Signal::Calls` read the
-        // stored counts.
+        // A mesh proxy reports how many calls it has received from other services. Add them to the
+        // leader's traffic statistics.
         Signal::ReportTraffic(service, sources) => {
             state.traffic.add_counts(moment, service, sources);
             SignalOutcome::Done
@@ -444,7 +446,9 @@ pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect
                 };
                 respond(replica, to, response);
             }
-            // This does not occur, because `serve` gives each forwarded write an origin.
+            // A response to another server needs the write's unique id (`Origin`). This arm is
+            // never reached, because `serve` sets that id for each write that another server has
+            // forwarded.
             (Requester::Server(_), None) => {}
         }
     }

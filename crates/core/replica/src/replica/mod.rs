@@ -167,8 +167,8 @@ impl Replica {
         }
         self.advance_clocks(now, wall_ms, &mut effects);
 
-        // After the first fatal error, `and_then` skips all further work that can fail. `tick`
-        // still runs, but `run_until_idle` does not, so no entry is stored and no message is sent.
+        // After the first fatal error, `and_then` skips all further work that can fail. That
+        // includes running Raft, so no entry is stored and no message is sent.
         let mut result = Ok(());
         for input in inputs {
             result = result.and_then(|()| handle_input(&mut self.state, input, &mut effects));
@@ -562,7 +562,9 @@ fn renew_lease_if_due(replica: &mut ReplicaState) {
     let has_transfer_begun = last_transfer_term == replica.role.term;
     let may_renew = replica.role.is_leader && !has_transfer_begun;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
-        // Raft confirms a renewal just like a batch of reads, so both share one series of numbers.
+        // To renew its read lease, the leader asks Raft to confirm its leadership, as it does for a
+        // batch of reads. A number identifies each confirmation, so take it from the counter that
+        // the reads use.
         let number = replica.requests.reads.next_number();
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);

@@ -29,7 +29,8 @@ use crate::leader::disk_space::DiskSpace;
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let consensus = &replica.log.consensus;
     let previous = &replica.role;
-    // `caught_up` concerns only the start of this server, so it stays set once it is true.
+    // `caught_up` means that this server has applied enough of the log since its start to serve
+    // reads. It stays true, even if the server falls behind later.
     let caught_up = previous.caught_up || is_state_current(replica);
     // After winning an election, this server still has to start the work that only a leader does.
     // Until then, tell the threads that serve requests that there is no leader.
@@ -62,7 +63,8 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 }
 
 /// Returns the time until which the threads that serve requests may answer reads without asking
-/// Raft. A new leader shows them no read lease until it has registered itself in the catalog.
+/// Raft. Reads expect to find the leader in the catalog, so this returns zero until a new leader
+/// has applied its own registration.
 fn visible_lease_end(replica: &ReplicaState) -> Duration {
     if replica.log.apply.at() < registered_through(replica) {
         return Duration::ZERO;

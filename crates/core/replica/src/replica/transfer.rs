@@ -26,8 +26,9 @@ const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
 /// The longest time that writes wait, instead of failing, while another server takes over from a
 /// leader with a full disk. The takeover usually needs only a few tenths of a second.
 const TAKEOVER_MAX: Duration = Duration::from_secs(3);
-/// The deadline for queued writes if no takeover is expected. It is in the past, so writes for
-/// which the disk has no room fail at once.
+/// When the leader's disk is full, writes may wait until a deadline for another server to become
+/// the leader. This value is the deadline if no change of leader is expected. It is in the past, so
+/// the writes fail at once.
 const NO_TAKEOVER: Duration = Duration::ZERO;
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
@@ -45,8 +46,9 @@ const NO_LEASE: Duration = Duration::ZERO;
 const ANY_DELAY: u32 = u32::MAX;
 /// Lets the function `successor` choose any server as the next leader.
 const ANY_SERVER: Option<u64> = None;
-/// The minimum time between the no-op entries with which a leader measures the voters' disks while
-/// its own is almost full. Each entry uses up some of the remaining space.
+/// A leader whose disk is almost full looks for a successor with a fast disk, by timing how long
+/// the voters take to store a no-op entry. This is the minimum time between such entries, because
+/// each uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles an operator's request to transfer the leadership away from the leader of `term`. The
@@ -171,8 +173,9 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
 /// Fails the writes in the log with `ClusterError::Unsaved` if the cluster's only server cannot
 /// write to its disk. Nobody else can commit them, so their clients could wait for ever.
 fn fail_writes_of_blocked_sole_server(replica: &mut ReplicaState, space: DiskSpace) {
-    // Space on a full disk may be freed soon. So in that case, fail the clients' writes only after
-    // one disk write has been stuck for `STALLED_TICKS`.
+    // If the disk is unwritable for a reason other than space, fail the clients' writes at once. If
+    // it is merely full, space may be freed soon, so first wait until a disk write has been stuck
+    // for `STALLED_TICKS`.
     let has_waited_in_vain =
         space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && has_waited_in_vain && !replica.log.consensus.has_peers() {

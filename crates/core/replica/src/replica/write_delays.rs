@@ -83,8 +83,8 @@ impl WriteDelay {
         let is_awaited_in_log = self.awaited_index <= last_index;
         if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
-            // Time the newest entry in the leader's log next. If the voter already has that one
-            // too, wait for the next entry to be appended.
+            // Next, measure how long the voter takes to store the newest entry in the leader's log.
+            // If the voter already has that entry, use the next one that the leader appends.
             self.awaited_index = last_index.max(stored_index + 1);
         } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);

@@ -137,7 +137,9 @@ impl From<Write> for SentWrite {
     fn from(write: Write) -> SentWrite {
         if let Some(note) = write.note {
             // The note holds the writer's address and reason, for the change history of KV keys.
-            // `WithNote` has no field for `write.source`, so the receiver assumes `Source::Http`.
+            // `WithNote` does not encode `write.source`, which says where the write came from. The
+            // receiver treats the write as coming from the HTTP API (`Source::Http`), whatever its
+            // real source.
             return SentWrite::WithNote(write.caller, note);
         }
         match (write.source, write.caller) {

@@ -80,8 +80,9 @@ pub enum Signal {
     /// again. Each agent's part of the record is up to date again once its `ReportTokens` has
     /// arrived.
     AskForTokens,
-    /// Reads the same fingerprints of ACL tokens as `Tokens`, and also lists the agents that have
-    /// not yet answered the latest request to report their tokens (`AskForTokens`).
+    /// Reads the fingerprints of the ACL tokens that agents have reported using. Also lists the
+    /// agents that have not yet answered the latest request to report their tokens
+    /// (`AskForTokens`).
     TokenReports,
     /// Stores a mesh proxy's call statistics: the numbers of calls, their latencies, and the calls
     /// that failed in the proxy. `ReportTraffic` is an older form of this signal, which carries

@@ -201,8 +201,8 @@ impl Walk<'_> {
         self.through_http_routes(table)
     }
 
-    /// Takes the request through the steps of `route`, and then through its action. A client
-    /// certificate is listed as a step only if the route itself asks for one.
+    /// Simulates the steps of `route` and then its action, and adds each to the explanation of what
+    /// would happen to the request.
     fn through_route(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
             self.note(

@@ -117,7 +117,8 @@ pub struct TagSettings {
     pub datacenter: String,
     /// The hosts for which each service may declare routes in its tags. `None` allows any host.
     pub allowed_hosts: Option<AllowedHosts>,
-    /// The files with users and passwords that tags may name for authentication.
+    /// The `htpasswd` files that a service's tags may name to protect a route with HTTP basic
+    /// authentication.
     pub allowed_user_files: Vec<String>,
     /// The URLs that a service's Traefik tags may give for the server that approves each request
     /// (forward authentication). Each entry also allows all paths below its own.
@@ -130,8 +131,9 @@ pub struct SplitBlock {
     /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
     /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The basic settings of the `load_balancer` block, for `LoadBalancer::parse`. For a block with
-    /// advanced settings, a missing `listen` or `service` has been filled in.
+    /// The settings of the `load_balancer` block that `LoadBalancer::parse` reads, such as `listen`
+    /// and `service`. That function requires those two, so they get default values if `front_door`
+    /// is set and the block omits them.
     pub rest: Value,
 }
 
@@ -141,8 +143,9 @@ pub struct SplitBlock {
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if a `load_balancer` configuration block uses any advanced setting, such as
-    /// `routes_from_tags` or `acme`. Empty values do not count.
+    /// True if a `load_balancer` configuration block uses a setting that this crate must read
+    /// because `LoadBalancer::parse` cannot, such as `routes_from_tags` or `acme`. Empty values do
+    /// not count.
     pub fn is_used_by(block: &Value) -> bool {
         let has_advanced_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(is_advanced_route),
@@ -318,8 +321,9 @@ impl Default for TagSettings {
     }
 }
 
-/// Sets `listen` and `service` in the basic settings `rest`, if they are missing. A block with
-/// advanced settings may omit both, but `LoadBalancer::parse` requires them.
+/// Sets the keys `listen` and `service` in `rest`, if they are missing. A `load_balancer` block
+/// that uses settings such as `routes_from_tags` may omit both. But `rest` is passed to
+/// `LoadBalancer::parse`, which requires them.
 fn fill_in_required_keys(rest: &mut Map<String, Value>, settings: &Settings) {
     let first_address = settings
         .listeners

@@ -105,7 +105,8 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     }
 }
 
-/// Parses `words`, the options of `tag`. An invalid option closes the route or causes a warning.
+/// Parses `words`, the options of `tag`. If an invalid option may have been meant to restrict
+/// access, the route answers all requests with 503. Any other invalid option only causes a warning.
 fn read_options(
     reader: &Reader<'_>,
     tag: &str,
@@ -138,8 +139,8 @@ fn build_route(
     mut options: RouteOptions,
 ) -> Result<DeclaredRoute, Problem> {
     if raw_source.len() > ROUTING_TAG_BYTES_MAX {
-        // A route with a bad option can be kept, and answer its requests with 503. But with an
-        // overlong host and path, it is unknown which requests those are, so drop the route.
+        // `raw_source` holds the host and path that the route matches. It is over the size limit
+        // and is not parsed, so no route can be built, not even one that answers 503.
         return Err(too_long());
     }
     let source_text = with_datacenter(raw_source, &reader.settings.datacenter);
@@ -346,7 +347,9 @@ impl RouteOptions {
                 rewrites.push(Rewrite::AddPrefix(prefix));
             }
             if let Some(redirect) = self.redirect {
-                // Rewrites normally belong to a backend. A redirect has none, so they become steps.
+                // Path rewrites are normally stored with the backend that a route forwards to. A
+                // redirect has no backend, so add the rewrites to the steps that the route runs
+                // before it redirects.
                 parts.extend(rewrites.into_iter().map(Step::Rewrite).map(Part::Step));
                 return Ok((parts, Action::Redirect(redirect?)));
             }

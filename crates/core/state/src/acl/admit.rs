@@ -32,8 +32,12 @@ use crate::session::SessionCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
 use crate::{Command, Outcome, Refusal, View, prepared_query, replication};
 
-/// The result of admitting a write. It is one of three things: a `Denial`, `PROPOSE`, or an outcome
-/// with which to answer at once.
+/// The result of checking a write before it is proposed to Raft:
+///
+/// - `Err` if the caller lacks a permission.
+/// - `Ok(None)` if the write should be proposed.
+/// - `Ok(Some(outcome))` if the write can be answered without a log entry, for example because it
+///   refers to a row that does not exist.
 type Admission = Result<Option<Outcome>, Denial>;
 /// The result of checking a catalog write. A `Denial` means that the caller lacks a permission. A
 /// `Refusal` means that the write is turned down for another reason, such as a missing row.
@@ -197,7 +201,6 @@ pub fn op_denials(
             TxnOp::Kv(KvOp::CheckIndex(key, _) | KvOp::CheckSession(key, _)) => {
                 permissions.require(Key.read(key))
             }
-            // Unlike the two checks above, this one needs write permission.
             TxnOp::Kv(KvOp::CheckNotExists(key)) => permissions.require(Key.write(key)),
             TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_))
             | TxnOp::Node(Verb::Get, _)

@@ -34,8 +34,9 @@ struct CompiledRule {
     rule: Rule,
     /// The name of the policy or identity that the rule comes from.
     source: Arc<str>,
-    /// The position in `prefixes` of the longest other prefix that this rule's name starts with. It
-    /// is set for exact rules too, but only followed for prefix rules.
+    /// The position in `prefixes` of the longest other prefix that this rule's name starts with. If
+    /// a prefix rule does not match a requested name, the search for a matching rule continues
+    /// there.
     parent: Option<usize>,
 }
 
@@ -45,13 +46,14 @@ impl CompiledRule {
     }
 }
 
-/// A name or prefix that may need a rule in a minimal policy.
+/// The name of a resource, such as a KV key, or a prefix of such names. `narrowed_to` builds a
+/// policy that allows only what a token has used, and decides for each `Scope` whether that policy
+/// needs a rule for it.
 struct Scope<'a> {
-    /// A resource type, with a name or prefix. `narrowed_to` builds a policy that allows only what
-    /// a token has used, and decides for each `pattern` whether that policy needs a rule for it.
-    /// The field `access` of this `Rule` is ignored.
+    /// A resource type, with a name or prefix. The field `access` of this `Rule` is ignored.
     pattern: &'a Rule,
-    /// The permissions that a token has used on exactly this name or prefix.
+    /// The accesses that a token has made to exactly the name or prefix in `pattern`. Each is
+    /// stored as the ACL rule that would allow it.
     uses: Vec<&'a Rule>,
 }
 
@@ -71,7 +73,9 @@ enum Extent {
     Exact,
 }
 
-/// Scopes by their `scope_key`, so that each comes after the prefixes that cover it.
+/// The names and prefixes for which a generated ACL policy may need rules. They are sorted so that
+/// `app/` comes before `app/db`, because whether `app/db` needs a rule depends on what it inherits
+/// from `app/`.
 type Scopes<'a> = SortedMap<(Resource, &'a String, Extent), Scope<'a>>;
 
 impl Authorizer {
@@ -190,8 +194,9 @@ impl Authorizer {
             self.rule_allows(self.matching_rule(need), need)
         };
         let allowed = uses.iter().map(|rule| rule.access).filter(is_allowed);
-        // `Access::Deny` sorts highest, but cannot distort `max`, because `uses` holds only reads,
-        // lists and writes.
+        // Take the highest access that the token has used and is still allowed. `Access::Deny`
+        // sorts above the other values, but cannot be in `allowed`, because a used access is a
+        // read, a list or a write.
         allowed.max().unwrap_or(Access::Deny)
     }
 

@@ -349,8 +349,9 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     }
 
     note_deleted_method(writer, method);
-    // In a secondary datacenter, remove the global tokens that the deleted auth method really has
-    // issued. The primary is later asked to delete them too.
+    // A secondary datacenter also holds global tokens from other datacenters' auth methods, which
+    // may have the same name as the deleted one. Remove only the global tokens that were issued
+    // here. The primary is later asked to delete them too.
     for accessor in queue_revocations(writer, method) {
         remove(writer, AclKind::Token, &accessor);
     }

@@ -38,8 +38,9 @@ pub struct AgeClock {
     /// between that timestamp and the next entry's. `None` if the next entry may come from a new
     /// leader, because the difference between two machines' clocks does not measure elapsed time.
     last_stamp_ms: Option<u64>,
-    /// This clock's past readings, oldest first. The age of a log entry from before the first mark
-    /// is counted from that mark.
+    /// Records of how long the cluster had been running when certain log entries were written,
+    /// oldest first. An entry from before the first record is treated as if it had been written at
+    /// that record's time.
     marks: Arc<Vec<AgeMark>>,
 }
 
@@ -87,8 +88,8 @@ impl AgeClock {
         let position = self.marks.partition_point(|mark| mark.through < index);
         match self.marks.get(position) {
             Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
-            // The log entry is newer than the last recorded clock reading in `self.marks`, so it
-            // may have been written just now.
+            // No record in `self.marks` covers this log index yet, so the entry may have been
+            // written just now. Its age counts as 0 ms.
             None => 0,
         }
     }
@@ -102,7 +103,8 @@ impl AgeClock {
             .is_some_and(|first| first.through < index)
     }
 
-    /// Advances this clock by the time that has passed since the previous log entry. `index` and
+    /// Adds the time since the previous log entry to the cluster's running time. That time is taken
+    /// from the entries' timestamps, so that all servers compute the same value. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
         // Date the previous log entry before the clock advances. Otherwise an entry from before an

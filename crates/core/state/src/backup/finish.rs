@@ -68,7 +68,8 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         tables.settings.feature_gates = staged.settings.feature_gates;
     }
 
-    // These last steps change the restored tables, so they must follow all replacements.
+    // These last steps modify the restored data, so they must run after the backup's tables have
+    // replaced the live ones.
     mark_changed(tables, index);
     keep_running_agents(writer, &previous_catalog);
     writer.events.extend([Event::Restored, Event::Reset]);
@@ -78,8 +79,9 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
 /// datacenter, for example, asks the primary about tokens that it does not know. Call this after
 /// `replace_acl`, which may clear that record.
 fn mark_acl_as_replicated(writer: &mut Writer<'_>) {
-    // The cluster begins to track replicated writes once all its servers support that. Older
-    // servers lack this step, and all servers must apply a restore in the same way.
+    // Older versions of Tribune do not set `has_acl_copies` during a restore, and all servers must
+    // apply a restore in the same way. So set it only once the cluster tracks replicated writes,
+    // which shows that all its servers are new enough.
     let tracks_replication = writer.tables.copies.has_begun();
     if tracks_replication {
         writer.tables.settings.has_acl_copies = true;
@@ -241,8 +243,10 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             .node(&node.node)
             .is_some_and(|namesake| namesake.id != node.id);
         if is_name_taken {
-            // Remove only the row of the backup's node. Its services and sessions refer to it by
-            // name, so they pass to the running agent's node, which is registered below.
+            // The backup has a node with the same name as a running agent's node, but with a
+            // different id. Remove only that node's row, so that the running agent can be
+            // registered below. Services and sessions refer to their node by name, so the running
+            // agent inherits them.
             restored.unload_node(&node.node);
         }
         // Ignore the results. These writes fail only if a node with a different id has the same

@@ -84,7 +84,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
         BackupCommand::Part { id, .. } | BackupCommand::Finish { id, .. }
             if backup.history.finished == Some(*id) => {}
         BackupCommand::Part { id, offset, bytes } => {
-            // The staged restore is put back only on success, so a part that fails cancels it.
+            // A backup is uploaded in parts. `take` removes the parts loaded so far from `backup`,
+            // and they are stored there again only if this part loads too. So an invalid part
+            // cancels the whole restore.
             let mut staged = match backup.take(*id) {
                 Some(staged) => staged,
                 None if *offset == 0 => StagedRestore::new(*id),

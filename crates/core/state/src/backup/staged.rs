@@ -101,7 +101,8 @@ impl StagedRestore {
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let decoded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
-        // Bytes that cannot be decoded fail first, and then rows that cannot be loaded.
+        // The outer `Result` fails if this part of the backup cannot be decoded. The inner one
+        // fails if a decoded row cannot be loaded.
         let loaded_rows = decoded?;
         loaded_rows?;
         Ok(())

@@ -131,8 +131,8 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
 /// Says whether a restore must keep one of the cluster's current tokens.
 enum TokenNeed {
     Always,
-    /// Keep the token only if an agent reports using it. The value is the `fingerprint` of the
-    /// token's secret, which agents send in their reports.
+    /// Keep the token across the restore only if an agent has told the leader that it uses the
+    /// token. The value is the `fingerprint` of the token's secret, by which agents identify it.
     IfInUse(u64),
     /// The backup already contains this token, either with all the permissions that it is granted
     /// now or with `acl:write`, which lets it grant itself any permission. So the current token
@@ -348,7 +348,8 @@ fn keep_token(present: &AclTables, row: &AclRow, restored: &mut AclTables, backu
     }
     let unique_grants: SortedSet<Grant> = grants.into_iter().collect();
 
-    // The token's indexes start out as those of a new write. The two cases below override them.
+    // Raise the token's create and modify indexes above the backup's index, so that replication to
+    // other datacenters treats the token as a new write.
     let mut kept = written_after(row, backup_index);
     if let Details::Token(token) = &mut kept.details {
         token.grants = unique_grants.into_iter().collect();

@@ -98,8 +98,10 @@ fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<No
     };
 
     let is_same_node = name_holder.id.eq_ignore_ascii_case(&desired.id);
-    // A stored node without an id may receive its first id. But if another stored node has that id,
-    // the registration renames that other node, and competes for the name.
+    // `name_holder` is the stored node with the requested name. If it has no id yet, the
+    // registration simply gives it one. But if the requested id belongs to a different stored node,
+    // the registration would rename that node and take the name from `name_holder`. That is refused
+    // below while `name_holder` is alive.
     let is_first_id = name_holder.id.is_empty() && renamed_from.is_none();
     let takes_name_of_other_node = !is_same_node && !is_first_id;
     if takes_name_of_other_node && is_alive(tables, name_holder) {

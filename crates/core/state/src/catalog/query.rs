@@ -246,8 +246,8 @@ impl CatalogQuery {
             | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
-            // The answer is always empty, so wait on a topic that seldom changes: the cluster's own
-            // settings.
+            // The answer is always empty, but a blocking query must still wait for changes to some
+            // part of the state. Use the cluster's own settings, which seldom change.
             Catalog::Nothing => vec![Topic::System],
         }
     }

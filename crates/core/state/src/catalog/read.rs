@@ -161,8 +161,9 @@ fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         Catalog::Service(read) | Catalog::ServiceStatus(read) => indexes.of_service(&read.service),
         Catalog::VirtualAddress(service) => indexes.of_connect(service),
         Catalog::Address(_) => indexes.all.nodes.max(indexes.all.services),
-        // A change to a node can change which checks this query selects. It raises the service's
-        // own index, but not that of the checks table.
+        // This query filters checks by node metadata, so a change to a node can change the answer.
+        // Such a change raises the service's index, but not that of the checks table. So report the
+        // service's index.
         Catalog::ServiceChecks(service) if query.reads_nodes() => {
             indexes.of_service_checks(service)
         }
@@ -307,7 +308,8 @@ impl Reader<'_> {
             })
         });
         NodeInfo {
-            // Nodes are only counted, so a blank row is enough.
+            // `NodeInfo` requires a node row. The caller of this query only counts the nodes and
+            // reads none of their fields, so a blank row is enough.
             node: Arc::default(),
             services: services.collect(),
             checks: checks.collect(),

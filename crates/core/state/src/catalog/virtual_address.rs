@@ -75,8 +75,9 @@ impl VirtualAddresses {
         if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
             self.assign(service, wanted);
         }
-        // `assign` does nothing if the service has an address or the offset is taken. So the
-        // service may still lack an address, and then gets the lowest free one.
+        // The service may still have no address, for example because another service holds the
+        // address `wanted`. `number_for` returns the service's address if it has one, and otherwise
+        // the lowest free one.
         let Some(number) = self.number_for(service) else {
             let no_address_left = 0;
             return no_address_left;

@@ -23,8 +23,8 @@ pub enum LeaveReason {
     },
     /// The server was removed because it was no longer running. It may rejoin by itself.
     Gone,
-    /// Like [`LeaveReason::Gone`], except that the server is also dropped from the list of servers
-    /// that have left.
+    /// The server was removed and may rejoin by itself, as with [`LeaveReason::Gone`]. In addition,
+    /// it is dropped from the list of servers that have left.
     Pruned,
     /// An operator removed the server. While it is listed as having left, it cannot rejoin with the
     /// same data directory.

@@ -163,8 +163,9 @@ fn announce_change(writer: &mut Writer<'_>) {
 fn set_mode(writer: &mut Writer<'_>, wanted: Mode) -> bool {
     let is_changed = mode::set(&mut writer.tables.settings.mode, wanted, writer.index);
     if is_changed && wanted == Mode::Serving {
-        // Cancel any unfinished restore from a backup. If the restore finished later, it would
-        // overwrite the writes that the cluster now accepts from clients.
+        // The cluster has left standby, and accepts clients' writes from here on. Cancel any
+        // unfinished restore from a backup, because it would overwrite those writes if it finished
+        // later.
         writer.tables.backup.staged = None;
     }
     is_changed

@@ -75,8 +75,9 @@ struct Page {
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
         self.set_bit(slot.class);
-        // Clones of this page share the array `slots`. If a clone has already filled the next
-        // element, or the array is not allocated yet, give this page its own array and try again.
+        // A page stores row changes in the array `slots`, which it shares with its clones. Each
+        // clone can append changes too, so the next element may already be filled. In that case, or
+        // if the array is not allocated yet, give this page its own array and try again.
         while let Err(refused) = self.try_fill_next(slot) {
             self.copy_to_own_array();
             slot = refused;

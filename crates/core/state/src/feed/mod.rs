@@ -223,7 +223,8 @@ impl Batch {
     /// may come from another cluster or include writes that the cluster has lost.
     pub fn rewinds(&self, position: Position) -> bool {
         match self.snapshot {
-            // The subscriber's rows may be from another cluster, whose indexes are unrelated.
+            // The subscriber's rows may be from another cluster, whose indexes are unrelated. So it
+            // must accept the snapshot, even one with a lower index.
             Some((ResetCause::UnknownPosition, _)) => true,
             // An election, restore or recovery may have lost writes that the subscriber has seen.
             Some(_) => self.end.epoch != position.epoch,
@@ -314,7 +315,8 @@ pub enum ResetCause {
     /// does not remember changes that far back, or the cluster has lost writes that the subscriber
     /// has seen, for example in a restore.
     TooOld,
-    /// The subscriber's ACL permissions have changed since its last request.
+    /// The subscriber must get all current rows again, because its ACL permissions have changed
+    /// since its last request.
     Permissions,
     /// The subscriber got its last index from another cluster, or that index is ahead of the
     /// leader's.

@@ -67,8 +67,9 @@ pub(crate) fn answer(
         None if view.journal().reaches(position, end.index) => {
             return Some(read.changes(position, batch));
         }
-        // The journal does not reach back far enough, but no snapshot is needed, because none of
-        // the subscribed rows have changed.
+        // This server's journal of recent changes does not go back to the subscriber's position.
+        // The subscriber would normally be sent all its rows again, but that is unnecessary,
+        // because none of them have changed.
         None if read.are_topics_unchanged(position.whole_index()) => {
             let topic_index = read.cached_topic().map(|topic| read.topic_index(topic));
             let unchanged = Batch {
@@ -80,17 +81,20 @@ pub(crate) fn answer(
         None => ResetCause::TooOld,
     };
     let (index, batch) = read.snapshot(cause, batch)?;
-    // The snapshot must wake the subscriber at once, even if the current index is below the
-    // subscriber's, for example because the cluster has lost writes.
+    // The subscriber is being sent all its rows again. Its blocking query returns only if the
+    // answer's index is above the subscriber's own, so report at least `waking_index`. The current
+    // index can be lower, for example if the cluster has lost writes.
     Some((index.max(waking_index), batch))
 }
 
-/// Returns the position of a subscriber that has received every change that this server has.
+/// Returns the position in the stream of changes at which a subscriber stands once it has received
+/// every change that this server has.
 fn current_position(view: &View, scope: Scope) -> Position {
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
     Position {
         index: index_to_continue_from(view),
-        // `place` is set only if some of the changes at `index` are still missing.
+        // One write can change several rows at the same index. `None` means that the subscriber has
+        // received all of those changes.
         place: None,
         scope: Some(scope),
         epoch,
@@ -120,7 +124,9 @@ fn current_scope(view: &View, permissions: &Permissions) -> Scope {
 /// if they can. `scope` identifies this cluster and the subscriber's present permissions.
 fn reason_to_reset(view: &View, position: Position, scope: Scope) -> Option<ResetCause> {
     let Some(old_scope) = position.scope else {
-        // The subscriber sent only an index, so its cluster and permissions cannot be verified.
+        // The subscriber sent only an index, without saying from which cluster and with which
+        // permissions it got its rows. So trust those rows, unless the index is ahead of this
+        // server's.
         return (position.index > view.index()).then_some(ResetCause::UnknownPosition);
     };
     if old_scope.cluster != scope.cluster {
@@ -353,8 +359,9 @@ impl FeedRead<'_> {
         (index, filled)
     }
 
-    /// Returns `change` as it is sent to a subscriber that may see only `old_row` and `new_row` of
-    /// it, or `None` if nothing is left to send.
+    /// Returns `change` as it is sent to a subscriber, or `None` if nothing is left to send.
+    /// `old_row` and `new_row` are the row before and after the change. The caller sets either to
+    /// `None` if the subscriber does not follow that row or may not read it.
     fn change_to_send(
         &self,
         change: &Change,
@@ -428,8 +435,9 @@ impl FeedRead<'_> {
                 let were_tombstones_removed = self.view.journal().reaped > since;
                 were_tombstones_removed || has_table_moved
             }
-            // For topics other than KV keys and prefixes, assume that `X-Consul-Index` may have
-            // risen even though no row has changed.
+            // Only KV keys and prefixes are checked in detail. For other data, assume that
+            // `X-Consul-Index` may have risen, so that the caller sends the current index to the
+            // client agent.
             _ => true,
         }
     }

@@ -47,8 +47,9 @@ impl TopicRows {
         self.rows.insert(sort_key(&row), row)
     }
 
-    /// Answers `query` from these rows, which must be the ones that the query reads. Returns `None`
-    /// if that kind of query is not supported.
+    /// Answers `query` from the subscriber's copy of the rows. The caller must make sure that the
+    /// copy holds exactly the rows that the query reads. Supports KV queries, and catalog queries
+    /// that need only a service's instances or the list of nodes. Returns `None` for other queries.
     pub fn answer(&self, query: &Query) -> Option<Body> {
         let rows = || self.rows.values();
         let keys = rows().filter_map(|row| {

@@ -199,7 +199,8 @@ impl<'a> ValueTest<'a> {
             Check::EqualText(wanted) => wanted == text,
             Check::Substring(wanted) => text.contains(wanted.as_str()),
             Check::Matches(regex) => regex.is_match(text, self.budget),
-            // These are compiled for other types. `is empty`, for one, is only for lists and maps.
+            // The filter compiler produces these checks only for booleans, integers, lists and
+            // maps, so they do not apply to a string.
             Check::EqualBool(_) | Check::EqualInt(_) | Check::Contains(_) | Check::Empty => false,
         }
     }
@@ -448,7 +449,8 @@ impl ser::SerializeStruct for Container<'_> {
                 Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
             // Some of a row's fields are stored together in one JSON string, which is serialised
-            // last. None of the regular fields had the wanted name, so look for it in that JSON.
+            // after the regular fields. So at this point, no regular field has matched the field
+            // name in the filter. Look for that name in the JSON.
             (_, Condition::Check(check)) if name == OTHER_FIELDS => {
                 let test = ValueTest {
                     condition: Condition::InsideJson(check),

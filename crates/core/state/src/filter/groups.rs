@@ -81,8 +81,9 @@ impl<'a> Groups<'a> {
         // `BATCH_GROUPS` groups, and so on. Group 0, the whole match, is read from batch 0.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let groups_before_batch = batch * BATCH_GROUPS;
-        // `self.openings` lists the groups that are extracted on demand. It is empty for an
-        // expression with few groups, because `Groups::new` has already extracted those.
+        // If the regular expression has many capture groups, `self.openings` lists them, and their
+        // text is extracted from the match on demand. With few groups the list is empty, because
+        // `Groups::new` has already extracted them all.
         let is_lazy_batch = groups_before_batch < self.openings.len();
         if is_lazy_batch && !self.batches.contains_key(&batch) {
             // `source_for` rewrites the regular expression to capture only this batch. The result

@@ -24,8 +24,8 @@ const KEY_BYTES: u64 = 96;
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
-    /// The estimated size of the group's changes. Above `rule.limits.bytes`, the oldest are
-    /// dropped.
+    /// The estimated size of the recorded changes to the KV keys that `rule` covers. Above
+    /// `rule.limits.bytes`, the oldest changes are dropped.
     pub bytes: u64,
     /// One list of changes for each key. To save memory, a key that was written only once usually
     /// has no list, and is in the field `created` instead.
@@ -184,8 +184,9 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// Returns how many bytes count against the history's size limit for a key whose only change is
-/// stored in its row. The result is the same as if that change were stored in a `ChangeList`.
+/// Returns how many bytes a KV key that was written only once counts against the history's size
+/// limit. To save memory, that one change is stored in the key's own `row` instead of a
+/// `ChangeList`, but it counts the same.
 fn creation_bytes(row: &KvRow) -> u64 {
     history_bytes(row.key(), first_change(row).as_slice())
 }
@@ -208,7 +209,8 @@ pub(super) fn first_change(row: &KvRow) -> Option<Change> {
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
         before: PreviousState::Absent,
-        // Without an earlier change, this one cannot be part of a burst of quick changes.
+        // `is_quick` marks a change that came within a second of the key's previous change. This is
+        // the key's first change, so it has no previous one.
         is_quick: false,
     })
 }

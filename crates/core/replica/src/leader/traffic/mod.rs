@@ -143,8 +143,9 @@ impl Traffic {
             let observation = Observation {
                 counts: Counts {
                     sent: sent.calls,
-                    // The caller's count of error responses stays apart from `error_responses`,
-                    // which the called service's proxy counts.
+                    // The proxies at both ends of a call count an error response. Store the
+                    // caller's count in a field of its own, `returned_errors`, so that the error is
+                    // not counted twice.
                     returned_errors: sent.error_responses,
                     unreached: sent.unreached,
                     unanswered: sent.unanswered,

@@ -91,7 +91,8 @@ pub(super) struct Pairs {
     /// grouped by the caller's name. A pair is removed after `UNCONFIRMED_SILENCE_MAX` without an
     /// update.
     unconfirmed: SortedMap<String, Sightings>,
-    /// The total number of entries in all inner maps of `unconfirmed`.
+    /// The number of (caller, called service) pairs in `unconfirmed`, which holds the pairs that
+    /// the leader first learned of from the caller's proxy.
     unconfirmed_count: usize,
 }
 
@@ -210,8 +211,9 @@ impl Pairs {
     /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // If both proxies have reported a pair, the record in `confirmed` comes last and overwrites
-        // the other. Only the called service's proxy knows whether the calls were allowed.
+        // A (caller, called service) pair can be in both maps. `confirmed` has the record from the
+        // called service's proxy, and only that proxy knows whether the calls were allowed. So
+        // visit `confirmed` last, to let its record overwrite the caller's.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.confirmed) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);

@@ -68,8 +68,10 @@ pub(crate) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            // Drop the message of a server from another cluster. Either side's information may be
-            // outdated, so from time to time send our `Hello`, and ask the sender for a fresh one.
+            // The sender seems to belong to another cluster, so drop its message. But either server
+            // may have changed clusters since they last exchanged `Hello` messages, which carry the
+            // cluster id. So from time to time, send our current `Hello` and ask the sender for a
+            // fresh one.
             if let Some(hellos) = membership.ignore(message.from, clock.now()) {
                 for hello in hellos {
                     outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
@@ -143,8 +145,9 @@ pub(crate) fn receive(
     Ok(())
 }
 
-/// Returns the reason, if any, why the replicated state rules out the server that `hello`
-/// describes. `is_direct` is true if that server sent the `Hello` itself.
+/// Returns the reason, if any, why the server that `hello` describes must not take part in the
+/// cluster, judging by the replicated state. `is_direct` is true if that server sent the `Hello`
+/// itself, and false if another server has passed it on.
 fn refusal_from_state(replica: &ReplicaState, hello: &Hello, is_direct: bool) -> Option<Refusal> {
     let id = hello.server.raft_id;
     if is_removed(replica, id) {
@@ -379,7 +382,9 @@ fn introduce_to_known_servers(
     let Some(hello) = replica.membership.hello() else {
         return;
     };
-    // A server that is still joining also greets the voters, if it has learned of any.
+    // Send this server's `Hello` message to the servers from which it has recently received one. If
+    // this server is not a member yet, also send it to the voters, because the leader adds a server
+    // only after receiving its `Hello`.
     let voters: &[u64] = if is_member { &[] } else { &members.voters };
     let recipients = replica
         .membership
@@ -451,7 +456,8 @@ fn whole_ms(time: Duration) -> u64 {
 pub(crate) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let members = replica.log.members().clone();
     change_members(replica, &members, replica.clock.now(), effects);
-    // A new cluster may have to refuse ordinary writes, for example until it has Consul's data.
+    // A new cluster may have to refuse ordinary writes, for example if it replaces a Consul cluster
+    // whose data has not been migrated yet.
     cluster::stand_by_if_new(replica);
     if let Some(registration) = replica.config.own.clone() {
         let (leader, context) = replica.leader_context();
@@ -494,7 +500,8 @@ fn change_members(
         let responsive = ids
             .filter(|id| autopilot::is_responsive(replica, *id, now))
             .collect_set();
-        // Only responsive members count when deciding whether a majority remains without a server.
+        // When a server asks to leave, the leader checks whether enough members would remain for a
+        // majority. Only the members that have recently answered the leader count for that check.
         replica.leadership.tasks.state.running = responsive;
         commands.append(&mut autopilot::commands(replica));
     }
@@ -601,8 +608,9 @@ fn judge_newcomer<'a>(
     {
         JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
     } else {
-        // The newcomer may be the member that it conflicts with, just restarted without its data.
-        // Wait: if that member stays silent, a later call lets the newcomer replace it.
+        // The newcomer has the same name, address or node id as a member, so it may be that member,
+        // restarted without its data. Wait: if the member stays silent, a later call lets the
+        // newcomer replace it.
         JoinVerdict::Ignore
     }
 }

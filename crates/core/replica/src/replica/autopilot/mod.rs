@@ -69,9 +69,11 @@ pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> b
 /// the time of the member's last message of any kind.
 pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
     match replica.leadership.health.answered_at.get(&id) {
-        // The leader watches this member. The time is `None` if no message has come from it at all.
+        // This server is the leader, and records when the member `id` last responded to it. The
+        // value is `None` if no message has come from that member at all.
         Some(answered_at) => *answered_at,
-        // This server is not the leader, or does not watch the server `id` as a member.
+        // Only the leader records responses, and only those of members. Without such a record, use
+        // the time of the last message of any kind from the server `id`.
         None => replica.membership.heard_at(id),
     }
 }
@@ -212,8 +214,9 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
         .find(|id| is_dead(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
 }
 
-/// Returns how many voters must stay alive if a dead one is removed. Returns `None` in tests with a
-/// fixed list of members, in which this server has no `Hello` message.
+/// Returns how many voters must stay alive if a dead one is removed. The default depends on
+/// `bootstrap_expect`, which is read from this server's `Hello` message. Tests with a fixed list of
+/// members have no such message, and get `None`.
 fn voters_min(replica: &ReplicaState, settings: &AutopilotSettings) -> Option<usize> {
     let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
     match usize::try_from(settings.min_quorum).ok()? {
@@ -240,7 +243,9 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
 /// servers. In a new cluster, the upgrade then precedes all writes of clients in the log, so even
 /// the first write can use the new format.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
-    // Raft accepts entries from the elected server, unless it is handing over its leadership.
+    // There is nothing to do if the cluster already uses the newest data format. An upgrade also
+    // needs a log entry, which this server can append only while it is the leader and is not
+    // transferring the leadership.
     if level(replica) >= LEVEL_MAX || !replica.log.consensus.accepts_entries() {
         return;
     }

@@ -94,8 +94,9 @@ fn read_enabled(
     let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
-        // `closed_route` reports all of Traefik 1's tags as a single problem, so they are not
-        // reported again as unknown tags.
+        // Traefik 1's tags are not supported. `closed_route` builds a route that answers 503 in
+        // their place, and reports them as a single problem. So they are not reported again as
+        // unknown tags.
         if let Some(route) = version1::closed_route(reader, &instance.default_name, &mut options) {
             declared.routes.push(route);
         }
@@ -124,8 +125,9 @@ fn warn_if_udp(reader: &Reader<'_>, udp: &Options<'_>) {
     }
 }
 
-/// Reports the tags that are left in `options` after all known tags have been read. Most only cause
-/// a warning.
+/// Reports the tags that are left in `options` after all known tags have been read. An unknown tag
+/// that ends in `middlewares` may have been meant to add authentication, so it also makes the
+/// routers that it may refer to answer 503.
 fn handle_unknown_tags(
     reader: &Reader<'_>,
     options: &mut Options<'_>,
@@ -136,13 +138,15 @@ fn handle_unknown_tags(
     // add authentication. Record it in `strays`, so that the routers that it may refer to answer
     // 503.
     let strays = options.take_unknown("middlewares");
-    // If the instance has no `traefik.tcp` tags, `tcp` must stay empty. The caller would otherwise
-    // declare a default TCP service for the instance.
+    // `tcp` holds the instance's `traefik.tcp` tags. If there are none, do not add the misspelled
+    // tags (`strays`) to it. The caller would take a non-empty `tcp` as a reason to declare a
+    // default TCP service.
     if !tcp.is_empty() {
         tcp.strays.extend(strays.iter().cloned());
     }
     http.strays.extend(strays);
-    // The router name of an unknown tag is the word before its last, such as `web` in `web.rule`.
+    // Find misspelled tags that end in `rule`, such as `https.routers.web.rule`. The word before
+    // `rule`, here `web`, is probably the name of the router that the tag was meant for.
     for (router_name, problem) in options.take_unknown("rule") {
         // A `rule` tag of a misspelled protocol creates no route, so warn that the route is
         // missing. The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax
@@ -237,8 +241,9 @@ impl<'a> Section<'a> {
     /// Adds an HTTP router without options, for an instance whose tags define no HTTP router.
     fn add_implicit_router(&mut self, reader: &Reader<'_>, name: &str) {
         let mut no_tags = Options::of_tags(reader, &[]);
-        // The router gets no options, because `no_tags` is empty. `take_below` is called only to
-        // give it the tag prefix `http.routers.<name>`, which warnings about the router quote.
+        // The instance's tags define no HTTP router, so it gets one with default options. Calling
+        // `take_below` on the empty `no_tags` only gives that router the tag prefix
+        // `http.routers.<name>`, which warnings about it quote.
         let router = no_tags.take_below(&format!("http.routers.{name}"));
         self.routers.insert(name.to_owned(), router);
     }
