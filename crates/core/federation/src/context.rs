@@ -124,8 +124,9 @@ impl<'a> ServerContext<'a> {
         if is_token_replication_off {
             return true;
         }
-        // Tokens may be missing from a time when token replication was off. A former primary misses
-        // none: it had all global tokens, and has kept replicating all of them since.
+        // Token replication is on, but this datacenter may have skipped some tokens while it was
+        // off. A former primary skips none: it had all global tokens, and has replicated all of
+        // them since.
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 

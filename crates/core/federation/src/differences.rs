@@ -130,8 +130,8 @@ fn pending_revocations<'a>(
 /// do not keep. So this function compares the anonymous ACL tokens instead. The new primary has
 /// replicated ours, whereas an unrelated cluster would have created its own.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
-    // When another datacenter becomes the primary, it takes over the ACL objects and configuration
-    // entries. KV replication does not depend on which datacenter is the primary.
+    // A promotion changes which datacenter owns the ACL objects and configuration entries. It does
+    // not change where keys are replicated from, so it cannot explain a problem with keys.
     if matches!(scope, CopyScope::Keys(_)) {
         return false;
     }

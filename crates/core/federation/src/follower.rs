@@ -176,7 +176,8 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// Returns the phase that follows the one whose result is `input`.
+    /// Returns the next phase of the loop that sends token deletions to the primary datacenter,
+    /// fetches its changes, and pauses. `input` is the result of the previous action.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -201,8 +202,9 @@ pub struct Follower {
     /// to date. It is set when the source reports changes, and cleared when replication catches up
     /// or fails.
     target_position: Option<EpochIndex>,
-    /// Set on a Raft follower that has seen pending changes, to notice if the leader fails to store
-    /// them. It is cleared once replication is up to date.
+    /// Set on a Raft follower that has learned of new changes in the source datacenter. Only the
+    /// Raft leader can store those changes, and this timer lets the follower notice if the leader
+    /// is stuck. It is cleared once this datacenter has caught up with the source.
     leader_wait: Option<LeaderWait>,
     /// The progress of replicating by fetching and comparing all rows, which is necessary while a
     /// server runs an older version of Tribune. `None` during normal replication.
@@ -401,8 +403,9 @@ impl Follower {
             CopyDetail::All
         };
         self.queried_cursor = stream.cursor;
-        // Use a blocking query only if replication is up to date. Otherwise the response is needed
-        // at once.
+        // Use a blocking query only if replication is up to date. While the status says that
+        // replication is behind, it takes a response from the source datacenter to clear that
+        // status, so do not wait for a new change there.
         let wait_index = if self.status.behind_since.is_none() {
             stream.cursor.map(|cursor| cursor.index)
         } else {

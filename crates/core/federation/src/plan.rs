@@ -26,8 +26,9 @@ use tribune_state::secret::HIDDEN;
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
-/// The initial value of `RowVersion::branch`. When a datacenter rejects a conflicting write and
-/// keeps its own row, it marks that row by replacing this value with a random number.
+/// The initial value of `RowVersion::branch`. A datacenter that rejects a conflicting write gives
+/// the row that it keeps a random `branch` number, unlike that of any other datacenter. The number
+/// tells the others that this row conflicts with theirs, and is not a later edit of it.
 const UNBRANCHED: u64 = 0;
 
 /// The changes that this datacenter must store after one response from the datacenter that it
@@ -208,8 +209,8 @@ impl CopyPlan {
         }
     }
 
-    /// Returns true if, once this plan is stored, the row `id` has a conflict in which we have kept
-    /// our own version.
+    /// Returns true if, after the changes in `self` are stored, this datacenter will still hold its
+    /// own version of the row `id`, in conflict with the datacenter that it replicates from.
     fn keeps_local_row(&self, context: ServerContext<'_>, id: &RowId) -> bool {
         let conflict = match self.conflicts.get(id) {
             Some(planned) => planned.as_ref(),
@@ -233,7 +234,8 @@ impl CopyPlan {
     }
 }
 
-/// Returns the conflict record that a plan stores for the row `id`, if it stores one.
+/// Looks up the row `id` in `conflicts`, the pending updates to the records of replication
+/// conflicts. Returns `None` if the row has no update, or if the update deletes its record.
 fn planned_conflict<'a>(
     conflicts: &'a BTreeMap<RowId, Option<Conflict>>,
     id: &RowId,
@@ -286,8 +288,8 @@ pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
     }))
 }
 
-/// Returns the intentions that the source datacenter has deleted, except for the deletions that
-/// this datacenter has already seen and applied.
+/// Returns the ids of the intentions that were deleted in the datacenter that we replicate from. An
+/// id is left out if we have already applied that deletion here.
 fn deleted_intentions<'a>(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -508,8 +510,9 @@ impl Planner<'_> {
         } else if !has_hidden_secret(&source_row.row) {
             self.decide(id, copy.as_ref(), source);
         } else if !context.lacks_tokens() {
-            // The source redacts secrets if our replication token lacks `acl:write`. Token
-            // replication could then store no new tokens.
+            // The source datacenter has redacted the token's secret, because our replication token
+            // lacks `acl:write`. We are supposed to replicate all tokens, but cannot store a new
+            // one without its secret, so report an error.
             return Err(CopyError::HiddenSecrets);
         } else if let Some(row) = with_secret(context, &source_row.row) {
             // The source has redacted the token's secret, because our replication token lacks
@@ -610,7 +613,8 @@ impl Planner<'_> {
     ) {
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
-            // Overruling may discard a local edit, so save our old row for the operator to review.
+            // The source datacenter's version of the row wins, although ours may contain a local
+            // edit. Save our old row, so that the operator can review what was discarded.
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
             // The primary has deleted the auth method that issued this token, which revokes the
             // token.
@@ -737,7 +741,8 @@ impl Planner<'_> {
         }
         let conflict = replaced.map(|row| Conflict {
             kind: ConflictKind::Replaced,
-            // In this kind of conflict, `other` is our discarded row, not the source's.
+            // `row` is the local version that replication has just overwritten or deleted. It is
+            // saved here so that an operator can review it.
             other: Some(row),
         });
         self.set_conflict(id, conflict);
@@ -794,7 +799,8 @@ impl Planner<'_> {
             }
         };
         let branch = if needs_new_branch {
-            // The branch number is random, so that two datacenters do not pick the same one.
+            // The `branch` number tells other datacenters that our version of the row conflicts
+            // with theirs. It is random, so that two datacenters do not pick the same one.
             self.context.random.max(UNBRANCHED + 1)
         } else {
             branch

@@ -114,8 +114,9 @@ fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: 
     }
 }
 
-/// Adds an obstacle to promotion for each scope in which rows are recorded as differing from the
-/// current primary's.
+/// Checks for unresolved replication conflicts before this datacenter is promoted to primary. Adds
+/// one message to `obstacles` if ACL objects differ from the current primary's, and one if
+/// configuration entries do.
 fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &mut Vec<String>) {
     let previous = context.primary();
     let shows_names = true;
@@ -251,8 +252,9 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // A row that a secondary wrote itself does not count as missing. A secondary's own
-            // writes are not replicated, so lacking one does not mean that we lag behind.
+            // We are listing the replicated changes that `peer` has and we lack. If `peer` is a
+            // secondary, ignore the rows that it wrote itself. Those never came from the primary,
+            // so lacking them does not mean that we lag behind.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -306,8 +308,8 @@ pub fn catch_up(
     }
 
     let mut plan = CopyPlan::new(context, &query.scope, peer, answer)?;
-    // Take nothing from `peer` if it has no write history in common with us, because it has lost
-    // its data or is an unrelated cluster. `plan.learned` is `None` in that case.
+    // Store none of the rows that `peer` has sent if it has no write history in common with us. It
+    // has then lost its data, or is an unrelated cluster.
     let shares_history = plan.learned.is_some();
     if !shares_history {
         return Ok(Vec::new());
@@ -337,8 +339,9 @@ fn catch_up_progress(peer_writes: Option<Lineage>, skips_writes: bool) -> CopyPr
         peer_writes
     };
     CopyProgress {
-        // `cursor` says how far we have replicated the old primary's log. These changes may come
-        // from a secondary, whose log positions are unrelated, so store no position.
+        // `cursor` says how far we have replicated the old primary's log. A datacenter that is
+        // becoming the primary also fetches changes from the other secondaries. Their log positions
+        // mean nothing in the old primary's log, so store no position.
         cursor: None,
         learned,
         upstream: Vec::new(),
@@ -402,7 +405,8 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     // Remember if this datacenter has been the primary. A former primary replicates all global ACL
-    // tokens from the new one, so that a promotion needs no change to its settings.
+    // tokens from the new one, even if token replication is off in its own settings. The operator
+    // therefore need not reconfigure it when another datacenter is promoted.
     ownership.was_primary |= context.is_primary();
     // `configured_in` counts the promotions that had happened when the setting `primary_datacenter`
     // last changed. If several more happen before the next change of the setting, that change may
@@ -418,7 +422,9 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
     Some(context.reconcile(ownership))
 }
 
-/// Returns the write that makes this datacenter the primary immediately.
+/// Returns the command that completes a promotion, by recording this datacenter as the primary.
+/// `claim` is the announcement that tells the other datacenters of the promotion. If it is `None`,
+/// any stored announcement is kept.
 pub fn take_over(context: ServerContext<'_>, claim: Option<Claim>) -> Command {
     let primary = context.name().to_owned();
     let earlier = context.ownership();

@@ -28,8 +28,9 @@ const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a takeover waits for the old primary to answer, if an edit of `primary_datacenter`
-/// started it. A server that has just restarted takes a moment to find the other datacenters.
+/// How long this datacenter waits to hear from the old primary, when an edit of
+/// `primary_datacenter` has made it the new one. A server that has just restarted takes a moment to
+/// find the other datacenters. After `operator promote`, the limit is `CATCH_UP_TIME_MAX` instead.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// The next action that the server must perform to keep its record of the primary datacenter up to
@@ -233,8 +234,9 @@ impl OwnershipReconciler {
         ReconcileStep::CatchUp(catch_up_sources(context, peers))
     }
 
-    /// Returns true while a takeover waits for the old primary to answer, so that its latest writes
-    /// are not lost when it is only briefly unreachable.
+    /// Returns true if this datacenter, which is about to become the primary, should keep waiting
+    /// for the old primary to answer. Without that wait, the old primary's latest writes would be
+    /// lost if it were only briefly unreachable.
     fn awaits_old_primary(&self, context: ServerContext<'_>, peers: &[Peer]) -> bool {
         let wait_max = if is_chosen_by_promote_command(context) {
             CATCH_UP_TIME_MAX
@@ -339,7 +341,8 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
 }
 
 /// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
-/// where the leader looks for a majority. Returns `None` if that value is already recorded.
+/// or `None` if it is already recorded. A new value takes effect only once a majority of the
+/// servers have recorded it.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let in_effect = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -445,8 +448,9 @@ fn resume_acl_replication(context: ServerContext<'_>, peers: &[Peer]) -> Option<
 
     let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
-    // We were the primary before if the current primary has some of our ACL writes. Otherwise we
-    // are a secondary that was never configured to replicate tokens, and keep our own.
+    // If the current primary has replicated ACL writes that were made here, this datacenter must
+    // once have been the primary. If not, treat it as an ordinary secondary that manages its own
+    // tokens, and leave ACL replication off.
     let is_former_primary = seen_by_primary.is_related_to(&written_here);
     if !is_former_primary {
         return None;

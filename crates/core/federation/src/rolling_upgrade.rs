@@ -84,8 +84,7 @@ struct Change {
     id: RowId,
     /// The local row, if there is one.
     old: Option<CopiedRow>,
-    /// What the local row must become. `None` deletes it, because the source lacks the row,
-    /// `should_copy` rejects it, or the source has reused a token's id for a different token.
+    /// The new content of the local row, or `None` if the local row must be deleted.
     new: Option<CopiedRow>,
 }
 
@@ -227,8 +226,9 @@ fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
     is_wanted && token.is_global()
 }
 
-/// Returns true if the local row (`change.old`) must be updated to match the source's row
-/// (`change.new`). A key is left alone if a session has locked it in either datacenter.
+/// Returns true if the local row (`change.old`) must be updated to match the row in the datacenter
+/// that we replicate from (`change.new`). Locks are not replicated, so a key is skipped while a
+/// session holds it in either datacenter.
 fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     let old = change.old.as_ref();
     let new = change.new.as_ref();

@@ -115,8 +115,8 @@ pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
 /// applied the write and then stopped being the primary, so forwarding the client's retry would
 /// apply it twice.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
-    // An attempt that was refused because this datacenter was not the primary changed nothing, so
-    // the retry must still be sent to the primary.
+    // Ignore a stored outcome that only says that this datacenter was not the primary. The write
+    // was not applied then, so the client's retry must still be forwarded to the primary.
     view.result_of(origin)
         .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }

@@ -198,8 +198,10 @@ pub fn check_links(
     Ok(())
 }
 
-/// Returns the `kind/name` of the policies and roles in `grants` that differ from the primary's and
-/// are not in `chosen`. The policies of roles are searched too.
+/// Finds the policies and roles that the primary datacenter would lack, or have in a different
+/// version, if we wrote a token or role with these `grants` to it. `chosen` holds the rows that the
+/// operator has selected to write there too. The policies of roles are searched as well. Each
+/// result has the form `kind/name`.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -245,7 +247,8 @@ pub fn check_peer(
 ) -> Result<(), SettleError> {
     let copies = context.view.copies();
     let seen_here = copies.seen(scope);
-    // A peer with no writes in common with us cannot have continued the history of our rows.
+    // This function checks whether `peer`, a third datacenter, may have newer versions of our rows.
+    // If it has no writes in common with us, its data is unrelated to ours, so it has none.
     if !head.lineage.is_related_to(&seen_here) {
         return Ok(());
     }
@@ -360,8 +363,9 @@ pub fn check_users(
     Ok(())
 }
 
-/// Returns the `kind/name` of the first policy or role in `grants` that would be deleted if the
-/// rows in `chosen` were reset to the primary datacenter's state.
+/// An operator can resolve replication conflicts by resetting the rows in `chosen` to the primary
+/// datacenter's state. That deletes the ones that exist only here. Returns the `kind/name` of the
+/// first policy or role in `grants` that would be deleted in this way.
 fn deleted_link(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -412,8 +416,9 @@ fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String 
     format!("{kind}/{name}")
 }
 
-/// Returns the commands that write our versions of the rows in `chosen` to the source datacenter.
-/// The caller sends the commands with the operator's token.
+/// Returns the commands that write our versions of the rows in `chosen` to the datacenter that we
+/// replicate from. They are needed when an operator resolves replication conflicts in favour of our
+/// versions, and are sent with that operator's token.
 pub fn for_source(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -437,7 +442,8 @@ pub fn for_source(
     batches(rows).into_iter().map(adopt_command).collect()
 }
 
-/// The stages, in order, in which our rows are written to the source datacenter.
+/// When an operator resolves replication conflicts in favour of our rows, we write those rows to
+/// the datacenter that we replicate from. These are the stages of that write, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WriteStage {
     DeleteOtherRows,
@@ -473,7 +479,8 @@ fn with_free_name(
     if acl_row.token().is_some() {
         return row.clone();
     }
-    // Our tables include the rows replicated from the primary, so they show which names it uses.
+    // The primary datacenter rejects a policy or role whose name is already in use there. We have
+    // replicated the primary's rows, so we can look for such a clash in our own tables.
     let name_holder = context.view.acl().conflicting_row(acl_row);
     // Another policy or role may have this name in the primary. That is no clash if the operator
     // has selected that row too (it is in `chosen`), because the primary will then delete it, or
@@ -483,7 +490,7 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
-    // Replication renames a row in the same way when a local name clashes with a replicated one.
+    // The name is taken, so add the end of the row's id to make the name unique.
     with_kept_name(acl_row)
 }
 
@@ -496,13 +503,16 @@ pub fn check_entries(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
 ) -> Result<(), SettleError> {
-    // Build the entries that the primary will have: our version of the chosen ones, and the
-    // primary's version of the rest.
+    // The operator wants to write our versions of the entries in `chosen` to the primary
+    // datacenter. Build the set of entries that the primary would then have, so that we can
+    // validate it.
     let mut entries = context.view.entries().clone();
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // `entries` holds the version that is stored here, and `conflict.other` the other one.
+        // This entry has two conflicting versions, ours and the primary's. `entries` holds the one
+        // that is in use here, and the conflict record holds the second. Swap them if the second is
+        // the one that the primary would end up with.
         let is_chosen = chosen.contains(id);
         let winner = if is_chosen { Side::Copy } else { Side::Source };
         if winner != stored_side(conflict) {
@@ -540,13 +550,15 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in chosen_conflicts(context, scope, chosen) {
-        // Skip a login token that we have revoked, but that the primary has yet to delete. Taking
-        // the primary's row would make the token valid again.
+        // Leave this conflict unresolved if it is about a login token that we have revoked, but
+        // that the primary datacenter has yet to delete. Resolving it in the primary's favour would
+        // make the token valid here again.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
-            // Replication has already overwritten our row, so only the conflict record is deleted.
+            // Replication has already overwritten our row, and the conflict record is only a backup
+            // of our old version. To resolve this conflict, it is enough to delete the record.
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,
             (_, Side::Source, None) => changes.push(RowChange::Delete(id.clone())),

@@ -99,7 +99,8 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     if replicates_all_tokens {
         return Lookup::Done;
     }
-    // A local token is not a replicated row, but may have the same id. Do not overwrite it.
+    // This datacenter may have a local token with the same accessor id as the token that we have
+    // fetched from the primary. Do not overwrite the local token.
     if is_id_in_use(context, &id) {
         return Lookup::Done;
     }

@@ -20,8 +20,9 @@ use tribune_state::replication::{
     VersionedRow,
 };
 
-/// When a datacenter rejects a conflicting write and keeps its own row, it marks that row with a
-/// random number in the field `branch`. This value means that a row has no such mark.
+/// The initial value of a row's `branch` number. A datacenter that rejects a conflicting write
+/// gives the row that it keeps a random number, unlike that of any other datacenter. The number
+/// tells the others that this row conflicts with theirs, and is not a later edit of it.
 const NO_BRANCH: u64 = 0;
 
 /// How the source datacenter relates to the rows that we already have. This decides whether its
@@ -164,8 +165,10 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // Conflicts cannot be detected in rows that an older version of Tribune replicated without
-        // a write history. Keep following the source, unless that would bring back a revoked token.
+        // If an older version of Tribune replicated our rows, they have no write history, so we
+        // cannot tell whether one was edited here. Assume that it was not, and accept the row of
+        // the datacenter that we replicate from. Do not assume that for a token that we have
+        // revoked, because the token would become valid again.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
@@ -200,8 +203,10 @@ impl Comparison<'_> {
         self.source_has_seen_version(pair) && !may_have_rejected_our_write(pair.copy, source_row)
     }
 
-    /// Returns true if the source datacenter's `write` can be assumed to be newer than our rows,
-    /// and may thus replace them. A write from an unrelated cluster or snapshot may be of any age.
+    /// Returns true if `write`, made in the datacenter that we replicate from, may replace our
+    /// rows. That is normally the case. But that datacenter may have lost its data, or have been
+    /// restored from a snapshot that shares no history with ours. Its rows may then be older than
+    /// ours, so we trust none of them, except those written after the restore.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -430,8 +435,9 @@ impl Comparison<'_> {
                 intentions_entry(previous_row),
             ));
         }
-        // Drop the intentions that allow something, but keep our `deny` intentions. Dropping those
-        // too could let in callers that an operator has blocked.
+        // The source datacenter has deleted this `service-intentions` entry without seeing our
+        // version. Remove the intentions that allow something from our version, but keep the `deny`
+        // intentions. Removing those too could let in callers that an operator has blocked.
         Verdict::Merge(merge::only_denies(copy_entry))
     }
 
@@ -442,8 +448,9 @@ impl Comparison<'_> {
     /// We keep no complete record of our deletions, so this is an inference. For example, if we
     /// have received the write that created the row, we probably had the row once.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // A KV entry is replicated even if we may have deleted it. Unlike an ACL row or a
-        // configuration entry, a key that comes back cannot restore access that was revoked.
+        // Return false for a KV key, so that replication recreates it. If we did delete the key on
+        // purpose, that does little harm: unlike an ACL row or a configuration entry, a key that
+        // comes back cannot restore access that was revoked.
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
         }
@@ -474,8 +481,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// If `verdict` keeps some of a `service-intentions` entry that the source datacenter lacks,
-    /// removes the intentions that the source reports as deleted, and returns the adjusted verdict.
+    /// Adjusts `verdict`, the decision on what to do with a local row that the source datacenter
+    /// does not have. If we would keep all or part of a `service-intentions` entry, this removes
+    /// from it the intentions that the source reports as deleted.
     fn prune_deletions_of_source(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,

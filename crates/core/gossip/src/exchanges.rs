@@ -208,7 +208,8 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
 enum Reply {
     /// The state of the other node with this name.
     StateOf(NodeName),
-    /// Something else, such as an ack, or this node's own state.
+    /// A reply that carries no other node's state. It may be an ack, or this node's own state if
+    /// the address led back to this node.
     Other,
 }
 
@@ -368,8 +369,8 @@ fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
         node: state.local.describe(),
         state: own_liveness,
     };
-    // `in_order` starts at the node that we will probe next, so messages that are too full leave
-    // out different nodes.
+    // A message may be too small for all nodes. `in_order` starts at the node that we will probe
+    // next, which keeps changing, so it is not always the same nodes that are left out.
     let others = state.nodes.in_order().map(|(_, node)| NodeState {
         node: node.describe(),
         state: node.state,

@@ -127,8 +127,9 @@ fn on_new_address(state: &mut State, alive: &Alive<'_>) {
         message,
     }));
     if let Some(suspicion) = &mut node.suspicion {
-        // Members that have accepted the new address have stopped probing the old one, so they will
-        // never confirm our suspicion. Use the shortest timeout.
+        // We already suspect this node at its old address. Members that have accepted its new
+        // address have stopped probing the old one, so they will not confirm our suspicion. Use the
+        // shortest timeout instead of waiting for them.
         suspicion.expect_no_confirmation();
         schedule_suspicion(state, alive.node);
     }
@@ -298,7 +299,8 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
 /// Declares a suspect dead. The pool is told so only if another node has confirmed the suspicion.
 fn declare_suspect_dead(state: &mut State, accusation: &Accusation<'_>, is_confirmed: bool) {
     on_dead(state, accusation);
-    // If `on_dead` gave the name to a node at a new address, that node must not be suspected.
+    // The node may have restarted at a new address while we suspected it. `on_dead` then accepts
+    // the new address and lists the node as alive again, so we must not spread a suspicion of it.
     let is_still_gone = state.nodes.get(accusation.node).is_some_and(Node::is_gone);
     if !is_confirmed && is_still_gone {
         // No other node has confirmed the suspicion, so the fault may lie with our own network.
@@ -324,7 +326,9 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     }
 
     let has_left = accusation.from == accusation.node;
-    // A leave is believed at once only from an unsuspected node with the incarnation that we know.
+    // A message that a node has left is doubtful if its incarnation number is not the one that we
+    // know, or if we already suspect the node. It may then come from another node with the same
+    // name.
     let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
     if has_left && is_doubtful {
         // The message may come from a different node with the same name. Only suspect the known
@@ -366,8 +370,8 @@ fn declare_gone(state: &mut State, accusation: &Accusation<'_>, has_left: bool) 
     }
 }
 
-/// Gives the name of a node that has just failed or left to the node that announced it from another
-/// address, unless that announcement is too old.
+/// Applies a saved alive message in which a node announced a new address, unless the message is too
+/// old. It could not be accepted while a node with the same name was alive at the old address.
 fn accept_name_claim(state: &mut State, claim: &NameClaim) {
     if state.now < claim.received_at + NAME_CLAIM_AGE_MAX
         && let Ok(Message::Alive(alive)) = Message::decode(&claim.message)

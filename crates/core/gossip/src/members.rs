@@ -447,8 +447,9 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     if time <= listed.status_time {
         return false;
     }
-    // Keep this check below the comparison of Lamport times, which discards our own join intents
-    // when gossip brings them back. Otherwise we would answer each one with another, without end.
+    // Handle a join intent (a message that a member is joining) that is about this node. Keep this
+    // below the comparison of Lamport times, which discards our own intents when gossip brings them
+    // back. Otherwise each of those would make us broadcast another, without end.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
         // Another node has sent this intent on our behalf, because it thinks that some members
         // still list us as left. Broadcast our own instead, whose later Lamport time also overrides
@@ -476,7 +477,9 @@ pub(crate) fn spread_join_intent(state: &mut State) {
     spread_user(state, Topic::Intent, &intent.encode());
 }
 
-/// Merges another member's serf state. Its intents are handled as if they had just arrived.
+/// Merges the member list and the Lamport clocks that another node has sent in a push/pull
+/// exchange. Each entry of the list is handled like a gossip message that the member is joining or
+/// leaving.
 ///
 /// # Errors
 /// Fails without changing anything if one of the Lamport times is too far in the future.

@@ -40,8 +40,9 @@ pub struct Pool {
     /// The amount to subtract from the `now` that is passed to `step`, to get the pool's own time.
     /// The pool's clock starts at zero, and stands still while this process is paused.
     clock_offset: Duration,
-    /// The deadline of the timer that was last postponed after a pause of this process. It keeps
-    /// the same timer from being postponed again.
+    /// After this process was paused, the next timer is postponed, so that waiting replies are read
+    /// before it fires. This is the deadline of the last timer that was postponed. Each timer is
+    /// postponed only once, or an overloaded machine might never detect a failed node.
     postponed_deadline: Duration,
 }
 

@@ -181,8 +181,9 @@ pub(crate) struct FeignedFailure {
     /// Consul's agents stop using it. These are the gossip tags with which it then announces that
     /// it is alive. They do not mark it as a server, or the agents would use it again.
     pub tags: Tags,
-    /// How many more dead messages this node will send about itself, to make Consul's agents stop
-    /// using it as a server. It sends several because UDP packets can be lost.
+    /// How many more dead messages this server will send about itself. During a migration back to
+    /// Consul, it pretends to have failed, because that makes Consul's agents stop using it. It
+    /// sends several messages because UDP packets can be lost.
     pub reports_left: u8,
 }
 

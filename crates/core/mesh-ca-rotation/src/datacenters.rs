@@ -112,8 +112,9 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
 /// memory, and starts empty after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The datacenters that this leader has seen in the CA's ledger. If one of them is missing from
-    /// the ledger, an operator must have removed it.
+    /// The CA keeps a replicated list of the datacenters that may depend on its roots. These are
+    /// the ones that this leader has seen in that list. If one of them disappears from the list, an
+    /// operator must have removed it, so the leader adds it again only if it is alive.
     seen_in_ledger: BTreeSet<String>,
 }
 

@@ -70,13 +70,15 @@ pub struct Countdown {
     timers: SortedMap<RootUse, StepTimer>,
 }
 
-/// Measures the time that passes, so that the leader can subtract it from the time for which one CA
-/// root must still be trusted.
+/// A timer for counting down how much longer a CA root must stay trusted. The Raft state stores
+/// that as a duration and not as a deadline, so that a wrong wall clock cannot end the trust early.
+/// The leader uses this timer to subtract the time that has passed.
 #[derive(Clone, Copy, Debug)]
 struct StepTimer {
     /// How much longer the root must stay trusted, as stored in the Raft state.
     hold_ms: u64,
-    /// When the leader first saw this value of `hold_ms`.
+    /// When the leader began to count down from `hold_ms`, the time for which the CA root must
+    /// still be trusted.
     since: Duration,
 }
 

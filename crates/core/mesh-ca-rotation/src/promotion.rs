@@ -43,13 +43,15 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .iter()
         .any(|root| root.id == own_root.id);
     let has_intermediate = signer.is_some_and(|pem| *pem != own_root.root_cert);
-    // A former primary can carry on with its old root if the mesh still trusts that root, and it
-    // has not switched to an intermediate certificate since.
+    // If this datacenter was the primary before, it can carry on with its old root. That requires
+    // that the mesh still trusts the root, and that this datacenter did not switch to an
+    // intermediate certificate while it was a secondary.
     if is_trusted && !has_intermediate {
         return None;
     }
-    // No CA certificate in the chain belongs to our key. So create an independent root, which peers
-    // must receive before they can verify our signatures.
+    // Without `signer`, this datacenter has no CA certificate that links its private key to the old
+    // primary's roots. So create an independent root. The proxies in the mesh must receive that
+    // root before they can verify the certificates that we sign.
     let Some(signer) = signer else {
         return Some(Successor {
             name: None,

@@ -131,8 +131,9 @@ impl Reservation {
         }
     }
 
-    /// Sets how many bytes this reservation takes from the spare pool. Returns false if the pool
-    /// has no room. Shrinking always succeeds.
+    /// Sets how many bytes this reservation takes from the spare pool, a small reserve that lets
+    /// proxies reconnect when the agent's regular memory budget is used up. Returns false if the
+    /// pool has no room. Shrinking always succeeds.
     fn resize_spare_part(&mut self, new_bytes: usize) -> bool {
         let Budget {
             bytes_max,

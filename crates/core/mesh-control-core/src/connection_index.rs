@@ -52,8 +52,10 @@ impl ConnectionIndex {
         }
     }
 
-    /// Returns the connections on which the configuration with this version is the last one sent,
-    /// or the last one that the proxy acknowledged. Each comes with the id of its proxy.
+    /// Finds the connections to which a proxy's acknowledgment or heartbeat may belong, given the
+    /// configuration `version` that it names. A connection matches both the last version that was
+    /// sent on it and the last one that was acknowledged. Each result comes with the id of its
+    /// proxy.
     pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
         let entries = self
             .by_version

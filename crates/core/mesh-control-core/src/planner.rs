@@ -57,7 +57,8 @@ struct Scope {
 }
 
 impl Planner<'_> {
-    /// Computes the complete plan of a proxy whose token has these permissions.
+    /// Computes a proxy's configuration: its listeners, routes, targets and intentions.
+    /// `permissions` are those of the proxy's ACL token.
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway gets the certificates of the services behind it, which lets it act
         // as those services. Its token therefore needs `service:write` on each of them.

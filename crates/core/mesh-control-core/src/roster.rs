@@ -223,8 +223,10 @@ impl Roster {
         let registration = registration
             .or_else(|| remembered.map(|record| record.registration.clone()))
             .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // To keep strangers out, accept an ACL token that has lost `service:write` only if the
-        // proxy once obtained a certificate for the same service with that token.
+        // A running proxy may reconnect even if its ACL token has lost `service:write`, because it
+        // still needs new intentions for the callers that it serves. To keep anyone else from
+        // posing as the proxy, allow that only if the proxy once obtained a certificate for the
+        // same service with that token.
         let earlier_use = remembered
             .filter(|record| record.registration.service == registration.service)
             .and_then(|record| record.find(&token));
@@ -249,7 +251,9 @@ impl Roster {
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            // Halve `random`, so that the version has room to grow without overflowing.
+            // Each connection numbers the configurations that it sends from a random start, so that
+            // a version number also identifies the connection. Halving `random` leaves room to
+            // count up without overflowing.
             version: random / 2,
             is_deregistered,
             is_revoked,

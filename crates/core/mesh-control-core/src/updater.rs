@@ -29,11 +29,11 @@ const FIXED_BYTES: usize = 8 << 10;
 /// two copies. The rest allows for other copies, such as those that wait to be sent to a slow
 /// proxy.
 const CONFIG_COPIES: usize = 8;
-/// The least memory that a `ProxyUpdater` needs once it has computed its proxy's plan.
-/// This much is reserved before a `ProxyUpdater` starts.
+/// The minimum estimate of the memory that a `ProxyUpdater` needs. This much is reserved from the
+/// agent's memory budget before a `ProxyUpdater` starts.
 pub const UPDATER_BYTES_MIN: usize = 40 << 10;
-/// If a proxy's complete plan did not fit into the memory budget, the agent tries to
-/// compute it again after this time.
+/// If a proxy's configuration does not fit into the agent's memory budget, the proxy gets only
+/// intentions and certificates. After this time, the agent tries the whole configuration again.
 const SHORTAGE_RETRY_S: u64 = 30;
 
 /// The state machine that decides what to read for one proxy or client, and what to send to it.
@@ -42,13 +42,14 @@ pub struct ProxyUpdater {
     /// The estimated size in bytes of `subject`, which is the proxy's registration, or the name of
     /// the service that a client without a sidecar calls.
     subject_bytes: usize,
-    /// The estimated memory of the plan that was last sent to the proxy, in bytes.
+    /// The estimated memory of the configuration that was last sent to the proxy, in bytes.
     plan_bytes: usize,
     facts: AgentFacts,
     subscriptions: Subscriptions,
     failover: FailoverOrder,
-    /// The newest plan that was computed for the proxy. `send_plan` adjusts a clone of it
-    /// to the current situation before sending, so it may differ from what the proxy has received.
+    /// The newest configuration that was computed for the proxy. It may differ from what the proxy
+    /// has received, because `send_plan` first sorts the failover targets, and tells a deregistered
+    /// proxy to drain.
     plan: Option<Plan>,
     /// The last plan that was sent to the proxy. Its version number is left out, so that
     /// it can be compared with a newly computed one.
@@ -64,13 +65,14 @@ pub struct ProxyUpdater {
     /// sends the configuration with a flag that tells the proxy to drain.
     has_announced_deregistration: bool,
     status: UpdaterStatus,
-    /// `Some` from when the proxy's complete plan did not fit into the agent's memory budget, until
-    /// a complete plan has been computed again.
+    /// `Some` while the proxy gets only intentions and certificates, because its whole
+    /// configuration did not fit into the agent's memory budget.
     shortage: Option<Shortage>,
 }
 
-/// Records that a proxy's complete plan, including the cluster data from which it is computed, did
-/// not fit into the memory budget.
+/// Records that a proxy's configuration, together with the cluster data from which it is computed,
+/// did not fit into the agent's memory budget. The proxy then gets only intentions and
+/// certificates.
 struct Shortage {
     error: OverBudget,
     phase: ShortagePhase,
@@ -87,7 +89,8 @@ enum ShortagePhase {
     Retrying,
 }
 
-/// The proxy or client to which a `ProxyUpdater` sends plans.
+/// The recipient of the configuration that a `ProxyUpdater` computes: a mesh proxy, or an
+/// application that uses xDS directly, without a sidecar.
 #[derive(Clone, Debug)]
 pub enum Subject {
     Proxy(Box<Registration>),
@@ -128,8 +131,9 @@ pub enum Input {
     /// it has. For example, the agent passes `true` if the proxy connected with the agent's default
     /// token, and the default token has since been replaced.
     TokenWithdrawn(bool),
-    /// Sent once at the start, and again whenever the time from [`ProxyUpdater::deadline_s`] has
-    /// come.
+    /// Makes the updater compute the proxy's configuration, and do any work that is due, such as a
+    /// retry after a memory shortage. The caller sends this once at the start, and again whenever
+    /// the time from [`ProxyUpdater::deadline_s`] has come.
     Wake,
 }
 
@@ -218,8 +222,8 @@ impl ProxyUpdater {
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// If the proxy's plan was cut down for lack of memory, returns when to try the
-    /// complete plan again.
+    /// If the proxy gets only intentions and certificates for lack of memory, returns when the
+    /// agent will try again to compute its whole configuration.
     fn retry_at_s(&self) -> Option<u64> {
         match self.shortage.as_ref()?.phase {
             ShortagePhase::CutDown { retry_at_s } => Some(retry_at_s),
@@ -358,8 +362,9 @@ impl ProxyUpdater {
         effects
     }
 
-    /// During a memory shortage, lets the next computation try the proxy's complete plan again,
-    /// once the time for that has come.
+    /// While memory is short, the agent sends the proxy only intentions and certificates. If it is
+    /// time to retry, this records that the agent should compute the proxy's whole configuration
+    /// again.
     fn start_retry_if_due(&mut self, now_s: u64) {
         let is_retry_due = self.retry_at_s().is_some_and(|at_s| at_s <= now_s);
         if is_retry_due && let Some(shortage) = &mut self.shortage {
@@ -438,7 +443,8 @@ impl ProxyUpdater {
                 }
                 updates.push(Update::Instances(instances));
             }
-            // All other data is an input to the proxy's plan, which must be computed again.
+            // Only certificates and instances go straight to the proxy. Any other data is used to
+            // compute the proxy's configuration, so return true to have that computed again.
             _ => return true,
         }
         false
@@ -611,8 +617,10 @@ impl ProxyUpdater {
         Some(forbidden)
     }
 
-    /// Stores the intentions in `new_plan`, the partial plan for a proxy whose token is revoked.
-    /// `forbidden` lists the services whose intentions the agent's token could not read.
+    /// Copies the intentions from `new_plan` into the configuration that the agent holds for the
+    /// proxy. This is for a proxy whose token is revoked: it gets no new routes, but must still
+    /// enforce the current intentions. `forbidden` lists the services whose intentions the agent's
+    /// own token could not read.
     fn store_intentions(&mut self, new_plan: Plan, forbidden: &[String]) {
         let has_all_intentions = forbidden.is_empty();
         let Some(plan) = &mut self.plan else {
@@ -630,8 +638,9 @@ impl ProxyUpdater {
             // replacing `plan` loses nothing.
             *plan = new_plan;
         } else {
-            // Replacing the stored plan would lose settings such as upstreams, or the old
-            // intentions of the `forbidden` services. So merge the new intentions into it.
+            // `new_plan` has no upstreams, and no intentions for the services in `forbidden`, which
+            // the agent's token may not read. Merge it into the stored configuration, because
+            // replacing that would lose both.
             plan.take_intentions(&new_plan, forbidden);
         }
     }
@@ -640,8 +649,9 @@ impl ProxyUpdater {
     /// proxy already has it.
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
-            // There is no plan to send, but the proxy must still be told if it was
-            // deregistered. It may be running with a plan from before it reconnected.
+            // The agent has not computed a configuration for the proxy yet. The proxy must still be
+            // told if it was deregistered, because it may be running with a configuration from
+            // before it reconnected.
             if self.status.is_deregistered && !self.has_announced_deregistration {
                 self.has_announced_deregistration = true;
                 updates.push(Update::Unregistered);

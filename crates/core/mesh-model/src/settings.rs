@@ -82,7 +82,7 @@ pub struct ProxySettings {
     pub trusted_networks: Vec<IpNet>,
 }
 
-/// The settings that proxies do not apply as written, each identified by its field path.
+/// The proxy settings that are ignored, invalid or adjusted, each identified by its field path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub without_effect: Vec<String>,
@@ -124,8 +124,9 @@ impl ProxySettings {
     }
 }
 
-/// Records an idle timeout of zero as a setting that only Envoy applies. Decoding records the other
-/// such settings, but treats zero as unset, and for this timeout zero is a real value.
+/// Adds `local_idle_timeout_ms = 0` to `findings`, so that the user learns that only Envoy applies
+/// this setting. The decoder already reports other values of it. It misses zero because it takes
+/// zero to mean "unset", which is not true of this timeout.
 fn note_zero_idle_timeout(config: &ProxyConfig, findings: &mut Findings) {
     if config.local_idle_timeout_ms == Some(0) {
         findings

@@ -49,7 +49,8 @@ pub enum Update {
     Problem(String),
     /// The agent cannot currently fetch the list of instances that the `Source` describes.
     Unavailable(Source),
-    /// The proxy's token has lost its permission: see [`REVOKED_WARNING`].
+    /// The proxy's ACL token was deleted, has expired, or has lost `service:write` on the proxy's
+    /// service. [`REVOKED_WARNING`] describes the consequences.
     Revoked {
         trust_domain: String,
     },
@@ -62,8 +63,8 @@ pub enum Update {
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
 const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
 
-/// The warning for a proxy that is too old to understand an update that contains only intentions.
-/// It is sent in place of such an update.
+/// If a proxy's token is invalid or its agent lacks memory, the agent sends updates that contain
+/// only intentions. A proxy that is too old to understand those updates gets this warning instead.
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 

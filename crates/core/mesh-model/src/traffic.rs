@@ -23,8 +23,9 @@ pub struct Traffic {
     /// Services that are not registered are omitted.
     #[serde(default)]
     pub services: BTreeMap<String, TrafficService>,
-    /// The services that call the requested service, but whose calls are routed to other services.
-    /// This list is only present if the request asks about a single service.
+    /// The callers that address the service named in the API request, but whose calls the mesh
+    /// redirects to other services. This list is only present if the API request asks about a
+    /// single service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub via: Vec<RoutedCaller>,
     #[serde(flatten)]

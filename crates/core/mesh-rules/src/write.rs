@@ -391,7 +391,8 @@ pub fn check_graph(
     Ok(too_large)
 }
 
-/// Fails if the changed entry belongs to a gateway, and both kinds of gateway have this `name`.
+/// Checks that an `ingress-gateway` entry and a `terminating-gateway` entry do not share `name`,
+/// since one gateway cannot be of both kinds. Does nothing if `changed_kind` is neither of them.
 fn check_gateway_name(
     entries: &EntryTables,
     changed_kind: &str,

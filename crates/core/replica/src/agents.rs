@@ -126,8 +126,9 @@ pub const PROMOTION: &str = "promotion";
 /// Set in the WAN pool while a server cannot replicate data with its replication token.
 pub const BAD_TOKEN: &str = "bad_token";
 
-/// The prefix of every new Tribune-specific gossip tag. Agents hide these tags from API clients.
-/// The prefix lets an agent recognize a tag that was added in a later version.
+/// The prefix of Tribune's own gossip tags, apart from the older ones in `UNPREFIXED_OWN_TAGS`.
+/// Agents hide Tribune's tags from API clients, and the prefix lets them recognize even a tag that
+/// a later version has added.
 const OWN_TAG_PREFIX: &str = "tribune_";
 /// The Tribune-specific gossip tags whose names do not start with `tribune_`, because they are
 /// older than that convention. They are listed here so that agents can hide them from API clients
@@ -265,8 +266,9 @@ impl OldAgents {
                 continue;
             }
 
-            // The `ROLE` tag is reliable here, because old versions of Tribune never pose as
-            // clients to hide from Consul's agents.
+            // Only agents that run an old version of Tribune get this far, and their `ROLE` tag is
+            // reliable. A newer server may call itself a client in that tag, so that Consul's
+            // agents do not use it.
             let is_server = member.tags.get(ROLE) == Some(ROLE_SERVER);
             if is_server && let Some(address) = port_address(member) {
                 old.servers.insert(address);

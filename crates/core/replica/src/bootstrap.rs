@@ -139,7 +139,8 @@ impl ClusterDiscovery<'_> {
         };
 
         // Each server with data is a reason not to start a new cluster, but only one reason is
-        // reported. Prefer a server of the cluster that this server announces, if it announces one.
+        // reported. If this server wants to join a particular cluster, report a server of that
+        // cluster, since that is the one that it is waiting for.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -169,7 +170,9 @@ impl ClusterDiscovery<'_> {
             return false;
         }
         match other.cluster {
-            // Only a `Hello` can show whether `other` has data, so wait without a limit.
+            // The gossip tags of `other` do not say whether it already belongs to a cluster. If it
+            // does, we must not start a second one, so wait for its `Hello` however long that
+            // takes.
             ClusterTag::Unknown => true,
             ClusterTag::Empty => self.now < EMPTY_HELLO_TIME_MAX,
             ClusterTag::New(_) | ClusterTag::Of(_) => false,
@@ -249,8 +252,8 @@ fn obstacle_of(
     }
     let has_leader = match hello {
         Some(hello) => hello.has_leader,
-        // A server without a leader repeats its `Hello` regularly. This one has stopped, so assume
-        // that it has found a leader.
+        // A server without a leader repeats its `Hello` regularly. `server` has sent one before,
+        // but none recently, so assume that it has found a leader.
         None if has_met(&name) => true,
         None => return Obstacle::Unknown(name),
     };
@@ -300,7 +303,9 @@ impl NewCluster<'_> {
         Some((server.name.clone(), cluster))
     }
 
-    /// Returns the other servers of each cluster on disk that will not be abandoned, by cluster id.
+    /// Returns the other servers in the gossip pool, grouped by cluster id. Only permanent clusters
+    /// are included: those that store their data on disk, and are not so new that their servers may
+    /// still dissolve them to join another cluster.
     fn permanent_clusters(&self) -> SortedMap<Uuid, Vec<(&PoolMember, ClusterId)>> {
         let mut servers_by_cluster = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
         for server in present_others(self.pool, self.own).filter(|other| other.is_server) {

@@ -186,7 +186,9 @@ impl ClockSkew {
     }
 
     /// Records a log entry whose timestamp lags behind this server's wall clock. Returns true if
-    /// entries have lagged by about the same amount for at least `STEADY_MS_MIN`.
+    /// entries have lagged by about the same amount for at least `STEADY_MS_MIN`. That shows that
+    /// this server's clock is ahead of the leader's, whereas a single late entry may just have been
+    /// delayed.
     fn is_steady(&mut self, entry: LateEntry) -> bool {
         match self.first_late {
             Some(first) if first.lag_ms.abs_diff(entry.lag_ms) < JUMP_MS_MIN => {

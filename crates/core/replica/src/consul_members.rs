@@ -267,8 +267,9 @@ pub struct Candidate {
     /// (`Standby`), or refuses them and hides from Consul's agents (`Withdrawn`). `None` if no mode
     /// was ever set.
     pub mode: Option<Mode>,
-    /// True once this server has caught up with the leader's log. Until then, `Candidate::mode` may
-    /// be outdated, because it is read from the server's replicated state.
+    /// True once this server has caught up with the leader's log. Until then, it may not know that
+    /// an operator has begun or reversed a migration from Consul, so the `mode` field may be
+    /// outdated.
     pub is_current: bool,
     /// True if this server is set up to handle the requests of Consul's agents.
     pub serves_consul_agents: bool,
@@ -299,8 +300,9 @@ impl Candidate {
     fn offers_itself_after_migration_began(self, census: &PoolCensus) -> bool {
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         let is_needed = self.serves_consul_agents || has_older_tribune_agents;
-        // Wait until this server has caught up with the leader. It may have missed that an operator
-        // has moved the agents back to Consul's servers.
+        // Do not set the tag `role=consul` until this server has caught up with the leader. Until
+        // then, this server may not know that an operator has moved the agents back to Consul's
+        // servers.
         is_needed && self.is_current
     }
 
@@ -308,8 +310,9 @@ impl Candidate {
     /// migration from Consul has begun. The caller has checked that no Consul server is alive, so
     /// any Consul servers in `census` have failed.
     fn offers_itself_without_migration(self, census: &PoolCensus) -> bool {
-        // A failed Consul server may come back until an operator removes it. If it then sees the
-        // tag `role=consul`, it may add this server to its own Raft cluster.
+        // The tag `role=consul` lets Consul's agents find this server, but setting it has a risk. A
+        // failed Consul server may come back until an operator removes it, and may then add any
+        // member with that tag to its own Raft cluster.
         let may_consul_return = !census.consul_servers.is_empty();
         let has_older_tribune_agents = !census.earlier_agents.is_empty();
         if has_older_tribune_agents {

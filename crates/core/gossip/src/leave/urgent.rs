@@ -21,8 +21,8 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
 
-/// How many dead messages about itself a server sends to feign a failure. It sends several, because
-/// packets can be lost.
+/// To make Consul's agents stop using it, a server pretends to have failed, by sending dead
+/// messages about itself. This is how many it sends, since packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
 /// To make Consul's agents stop using it, a server sends several dead messages about itself, and
 /// then announces that it is alive but not a server. This is the pause after each dead message. It

@@ -194,7 +194,8 @@ pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
 }
 
 /// Returns the protocol of a service's discovery chain, which decides whether an ingress listener
-/// routes to the service. It can differ from [`protocol_of`], as [`chain_protocol`] explains.
+/// routes to the service. Unlike [`protocol_of`], this ignores `proxy-defaults` if the service has
+/// a `service-defaults` entry (see [`chain_protocol`]).
 pub(crate) fn chain_protocol_of(entries: &EntryTables, service: &str) -> Protocol {
     let defaults = entries.find::<ServiceDefaults>(service);
     let global_protocol = entries.proxy_defaults().protocol().to_lowercase();
@@ -209,8 +210,8 @@ fn chain_protocol(
     defaults: Option<&ServiceDefaults>,
     global_protocol: &Keyword<Protocol>,
 ) -> Protocol {
-    // A `service-defaults` entry has its protocol put in lower case when it is written, so only
-    // `global_protocol` needs that step, which the caller takes.
+    // Both protocols are already in lower case. The one in `service-defaults` is converted when the
+    // entry is written, and the caller converts `global_protocol`.
     let given = defaults.map_or(global_protocol, |defaults| &defaults.protocol);
     given.known().unwrap_or_default()
 }

@@ -80,8 +80,9 @@ fn customization_hash(overrides: &ChainOverrides) -> String {
     if !overrides.is_set() {
         return String::new();
     }
-    // The hash of a struct is the hash of its type's name, XORed with the hash of each field. The
-    // outer struct has no name.
+    // In Go's `hashstructure`, the hash of a struct is the hash of its type's name, XORed with the
+    // hash of each field. The struct that holds the three overrides is anonymous, so its name is
+    // empty.
     let mode = fnv1(overrides.mesh_gateway.mode.as_str().as_bytes());
     let gateway = fnv1(b"MeshGatewayConfig") ^ hash_field(b"Mode", mode);
     let protocol = fnv1(overrides.protocol.as_str().as_bytes());
@@ -164,7 +165,8 @@ impl Graph<'_> {
     fn add_route_destination(&mut self, route: &ChainRoute) -> String {
         let mut node = ApiNode::default();
         for split in &route.splits {
-            // The compiler gives every split a target, so the empty key is only a fallback.
+            // `add_resolver` returns the key of the new resolver node. It returns `None` only for a
+            // split without a target, which the chain compiler never produces.
             let next_node = self.add_resolver(split).unwrap_or_default();
             // Of nested splitters, the API shows only the definition in the innermost one.
             let Some(definition) = split.definitions.last().cloned() else {

@@ -253,8 +253,8 @@ impl<'a> Builder<'a> {
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        // `reserve_site` covers the fixed size of a listener, and `bytes` covers its contents. Both
-        // are added to the total. If the first exceeds the limit, the second fails in the same way.
+        // Count the fixed size of a listener, and then the size of its contents. Either call fails
+        // if the proxy's configuration has outgrown its memory limit.
         let site_result = self.reserve_site(&[]);
         let contents_result = self.routing.reserve(bytes);
         site_result.and(contents_result)

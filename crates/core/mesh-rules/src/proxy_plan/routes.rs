@@ -78,8 +78,8 @@ impl<'a> Routing<'a> {
         self.bytes > self.bytes_max
     }
 
-    /// Adds `bytes` to the plan's memory use, for the functions that cannot fail. If that exceeds
-    /// the limit, the next call of `reserve` fails.
+    /// Adds `bytes` to the memory estimate of the proxy's configuration, without checking the
+    /// limit. If the limit is exceeded, the next call of `reserve` fails.
     fn count_unchecked(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
@@ -344,7 +344,8 @@ fn statuses_of(condition: RetryCondition) -> Option<RangeInclusive<u64>> {
         RetryCondition::ResourceExhausted => 8..=8,
         RetryCondition::Internal => 13..=13,
         RetryCondition::Unavailable => 14..=14,
-        // The proxy always retries these failures when that is safe, so they need no status code.
+        // These failures produce no response, so no status code stands for them. The proxy retries
+        // them anyway when that is safe.
         RetryCondition::ConnectFailure | RetryCondition::RefusedStream => return None,
         // No proxy in the mesh limits request rates, so this condition never occurs.
         RetryCondition::EnvoyRateLimited => return None,

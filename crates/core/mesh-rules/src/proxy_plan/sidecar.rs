@@ -94,7 +94,8 @@ fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
     let configured_protocol = builder
         .findings
         .protocol(&Keyword::parse(&path.protocol), "Expose.Paths.Protocol");
-    // Always use HTTP. A TCP listener cannot match paths, so it would expose the whole application.
+    // The listener for an exposed path must speak an HTTP protocol, even if TCP is configured. A
+    // TCP listener cannot match paths, so it would expose the whole application.
     let protocol = configured_protocol
         .known()
         .filter(|protocol| protocol.is_http())

@@ -48,8 +48,9 @@ pub(crate) struct Compaction {
     /// The total size of the log entries that were applied since this server last started writing a
     /// snapshot. It determines when the next snapshot is due.
     log_bytes: u64,
-    /// The value of `log_bytes` when the current snapshot write started. If the write fails, it is
-    /// added back, so that those log entries count towards the next snapshot.
+    /// The size of the log entries between the previous snapshot and the one that is being written.
+    /// If the write fails, this is added back to `log_bytes`, so that those entries count towards
+    /// the next snapshot.
     covered_bytes: u64,
     /// The number of changes since the last snapshot was started, not counting changes to the KV
     /// store. They are tracked because they take much longer to replay than KV writes.

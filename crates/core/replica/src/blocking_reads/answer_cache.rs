@@ -243,7 +243,8 @@ pub(super) fn answer<S: ServerAccess>(
     answer
 }
 
-/// What is known about the answer to a query before the cache is searched.
+/// The result of preparing to look up a query in the answer cache: the index to look for, and the
+/// answer itself if it had to be computed along the way.
 struct Lookup {
     /// The index that a cached answer must have to be current. `None` if the answer should not be
     /// cached.

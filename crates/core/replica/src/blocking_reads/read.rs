@@ -127,8 +127,9 @@ impl ReadRequest {
         if !role.caught_up && self.query != Query::System {
             return ReadStep::AwaitCaughtUp(server.now() + server.leader_wait());
         }
-        // Even a stale read goes to the leader if this server's disk cannot store new entries, or
-        // if it has not applied a write that it has confirmed: clients must see their own writes.
+        // Even a stale read goes to the leader if this server's disk cannot store new entries. It
+        // also does if this server has passed the leader's result of a write on to a client, but
+        // has not applied that write yet. That client would otherwise not see its own write.
         if role.caught_up && role.leader_has_newer(view) {
             return self.ask_leader(server, view);
         }
@@ -213,8 +214,9 @@ impl ReadRequest {
         let must_wait = self
             .blocking_wait()
             .is_some_and(|wait| answer.index <= wait.index);
-        // If this server's outdated ACL state denies what the leader has allowed, the query cannot
-        // wait here. It is then answered at once, as if the wait had timed out.
+        // To wait on this server, the query must be authorized by this server's ACL state, which
+        // may be outdated. If that state denies what the leader has allowed, return the leader's
+        // answer at once, as if the wait had timed out.
         if must_wait
             && let Ok(permissions) =
                 authorize(server, &server.view(), &self.read.caller, &self.query)
@@ -357,7 +359,8 @@ impl ReadRequest {
         self.leave(server);
         match wakeup {
             Some(Wakeup::Answer(answer)) => ReadStep::Done(Ok(answer)),
-            // The change is already in this server's state, so that state is new enough.
+            // The query was woken by a change that this server has already applied. So it can be
+            // answered from this server's state, without asking the leader again.
             Some(Wakeup::Change) => {
                 self.stop_blocking();
                 self.try_answer(server, &server.view())

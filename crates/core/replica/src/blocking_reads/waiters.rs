@@ -304,8 +304,9 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // The remaining clients keep waiting, so update `group.topics`, the data that their query
-        // depends on. Skip that if the topics were already computed from a newer state than `view`.
+        // Some clients in this group were not woken, and keep waiting. The data that their query
+        // depends on (`group.topics`) can change, for example when a gateway gets another service.
+        // So compute it again, unless it was already computed from a newer state than `view`.
         if view.at() < group.topics_at {
             return due;
         }

@@ -28,8 +28,9 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// servers may all be down for only a moment.
 const REPLACED_AFTER: Duration = Duration::from_secs(10);
 
-/// The maximum size of `Replacement::joined_names`, the set of agents that were reached through
-/// `retry_join`.
+/// How many names of agents a client agent remembers from its `retry_join` attempts. If all its
+/// servers are gone, it switches to another cluster only if one of these names is a server of that
+/// cluster.
 const JOINED_NAMES_MAX: usize = 64;
 
 /// The cluster of a client agent, and the servers that it uses.
@@ -79,8 +80,9 @@ impl OwnCluster {
         self.id
     }
 
-    /// Returns the cluster that the agent belonged to before it switched to a replacement. The
-    /// agent returns to that cluster if its servers come back.
+    /// If all servers of its cluster are gone, a client agent may switch to another cluster that it
+    /// has found through `retry_join`. This returns the cluster that it belonged to before that
+    /// switch. The agent returns to that cluster if its servers come back.
     pub fn earlier(&self) -> Option<ClusterId> {
         self.earlier
     }
@@ -91,7 +93,7 @@ impl OwnCluster {
     }
 
     /// True if the agent may use a server whose data belongs to `cluster`. A server without data
-    /// has the nil id, which is treated like the id of any other cluster.
+    /// has the nil id, so an agent that belongs to a cluster on disk does not use it.
     pub fn may_use(&self, cluster: Uuid) -> bool {
         // Servers in dev mode (`is_temporary`) store nothing on disk, so they get a new cluster id
         // each time they restart. An agent of such a cluster must therefore accept any id.
@@ -364,8 +366,10 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = pool_servers(members, datacenter);
-        // While the agent's own cluster has a live server, forget which agents `retry_join` has
-        // reached. One of them may just have been a new server that was about to join that cluster.
+        // The agent switches to another cluster only if `retry_join` has reached one of that
+        // cluster's servers (`joined_names`). Clear those names while its own cluster has a live
+        // server. A server that was reached in that time is no sign that an operator has replaced
+        // the cluster, and must not justify a switch later.
         if own_cluster
             .id
             .is_some_and(|id| has_live_server(&servers, id))

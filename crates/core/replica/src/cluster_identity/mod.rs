@@ -157,8 +157,9 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
     let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
-    // Compare only the UUIDs. An agent with a lower count of `recoveries` has only missed a
-    // recovery, and does not belong to an unrelated cluster.
+    // When an operator rebuilds a cluster from one surviving server, the cluster keeps its UUID and
+    // its count of `recoveries` rises. So compare only the UUIDs: agents that differ only in that
+    // count still belong to the same cluster.
     if own_cluster.id == other_cluster.id
         || will_join(members, own_cluster, other_cluster)
         || will_join(members, other_cluster, own_cluster)
@@ -172,10 +173,12 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 /// operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // Client agents without a live server can switch to a replacement cluster by themselves.
+        // `cluster` has no live server. Its client agents can notice that by themselves, and switch
+        // to a cluster that they reach through `retry_join`.
         [] => true,
-        // The only live server of a new, empty cluster discards it to join an established one that
-        // is stored on disk. A server in dev mode (`is_temporary`) never does this.
+        // `cluster` has just been started, and has one live server. Unless it runs in dev mode
+        // (`is_temporary`), that server will discard its empty cluster and join `other`, provided
+        // that `other` is established and stores its data on disk.
         [ClusterTag::New(only)] if !only.is_temporary => is_established_on_disk(members, other),
         _ => false,
     }
@@ -248,8 +251,9 @@ fn rank(cluster: ClusterId, tally: &ClusterTally) -> (bool, bool, usize, u32, bo
 #[derive(Default)]
 struct ClusterTally {
     servers: usize,
-    /// True if one of the cluster's servers reports that it will not discard the cluster to join
-    /// another one.
+    /// True if one of the cluster's servers reports that the cluster is there to stay. A cluster
+    /// that has just been started and is still empty may be discarded, if its servers find an
+    /// existing one.
     is_established: bool,
     has_live_server: bool,
     /// The number of agents, including the servers.

@@ -58,8 +58,9 @@ pub struct OtherServers {
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
-    /// True if the cluster stores its data on disk. Such a cluster wins a tie between equal claims
-    /// to Consul's agents.
+    /// True if the cluster stores its data on disk. Only one Tribune cluster in a gossip pool may
+    /// serve Consul's agents. If two have the same priority for that, the one that stores its data
+    /// on disk wins.
     is_durable: bool,
     servers: BTreeSet<String>,
 }
@@ -99,8 +100,9 @@ impl OtherServers {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
-        // This is our own cluster's priority for serving Consul's agents. It is `None` until our
-        // servers have announced both the priority and the cluster's id by gossip.
+        // Of the Tribune clusters in a gossip pool, only the one with the highest priority may
+        // serve Consul's agents. This is our own cluster's priority. It is `None` until our servers
+        // have announced both the priority and the cluster's id by gossip.
         let contending_claim = own_cluster
             .and_then(|id| contenders.get(&id))
             .map(|contender| contender.claim);
@@ -150,7 +152,8 @@ fn is_own_and_has_met_others(member: &Member, own_cluster: Option<Uuid>) -> bool
 }
 
 /// Reads from a server's gossip tags the id of its cluster, and that cluster's priority for serving
-/// Consul's agents. Returns `None` if either is missing.
+/// Consul's agents. Returns `None` if either is missing. The priority matters if several clusters
+/// share a gossip pool, because the agents must use only one of them.
 fn cluster_and_claim_of(member: &Member) -> Option<(Uuid, Claim)> {
     let tag = ClaimTag::of(member)?;
     Some((cluster_id_of(member)?, tag.claim))

@@ -105,8 +105,9 @@ pub(crate) struct Consensus {
     after_sync: VecDeque<(u64, ServerMessage)>,
     /// The newest Raft term that has been written and synced to the disk.
     durable_term: u64,
-    /// The next batch to write to the disk. Any `hard_state` in it forces a write even without new
-    /// entries; `start_batch` replaces the value with the newest one.
+    /// The next batch to write to the disk. If its `hard_state` is set, the batch is written even
+    /// without new entries. That field only requests the write: the term, vote and commit index
+    /// that reach the disk are the ones that are current when the write starts.
     pending: Batch,
     /// The number of the newest `Ready` taken from Raft, or `NO_READY`. It is not reset when the
     /// `pending` batch goes to the disk.
@@ -263,6 +264,7 @@ impl Consensus {
         if is_election_due {
             self.node.raft.election_elapsed = 0;
             // The `raft` crate refuses to campaign while a membership change is not yet applied.
+            // That is harmless, because we try again at the next election timeout.
             let _ = self.node.campaign();
         }
     }
@@ -395,8 +397,9 @@ impl Consensus {
             entries: Vec::new(),
             entropy: fork_entropy(&mut self.entropy),
         })?;
-        // The fresh Raft instance must know the leader. Otherwise it could vote for another server
-        // at once, while the leader still relies on its lease.
+        // `next` is about to replace the running Raft instance, so tell it who the leader is.
+        // Otherwise it could vote for another server at once, while the leader still relies on its
+        // lease.
         next.node.raft.leader_id = self.leader();
         next.durable_term = self.durable_term;
         *self = next;

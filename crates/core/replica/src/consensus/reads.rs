@@ -29,8 +29,9 @@ const OWN_STATE_WAIT: Duration = Duration::from_millis(250);
 /// a read is also extended by up to this much, so that the leader has time to answer.
 const QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// The maximum total size of the queries that waiting reads keep for forwarding to the leader. A
-/// read whose query does not fit has to wait until this server has caught up.
+/// A consistent read waits until this server has applied all committed entries. If that takes too
+/// long, its query is forwarded to the leader. This limits the total size of the queries that are
+/// kept for that purpose. A read whose query does not fit just keeps waiting.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
 /// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
@@ -86,8 +87,9 @@ impl Reads {
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
-            // Halve the random value, so that the batch numbers have room to grow without
-            // overflowing.
+            // Each batch of reads for which Raft must confirm the leader gets a number. The numbers
+            // start at a random value, so that a late reply from before a restart matches none of
+            // them. Halving that value leaves room to count up without overflowing.
             last_batch_number: random / 2,
             ..Reads::default()
         }
