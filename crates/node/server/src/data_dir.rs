@@ -395,8 +395,11 @@ fn check_without_identity(
     Ok(Some(IdentityLoss::Identity))
 }
 
-/// Checks that no file is missing from a data directory that has an `identity.json`, unless
-/// `-accept-missing` lists it. Of the accepted losses, only that of the whole log is returned.
+/// Checks that no file is missing from a data directory that has an `identity.json`, unless the
+/// operator has accepted the loss with `-accept-missing`.
+///
+/// Returns `Some(WholeLog)` if the whole Raft log is gone, because the server then needs a new Raft
+/// id. Other accepted losses do not affect the server's identity, so they give `None`.
 fn check_with_identity(
     path: &Path,
     identity: &Identity,

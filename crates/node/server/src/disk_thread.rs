@@ -21,7 +21,8 @@ use crate::job_queue::{JobSender, ReplicaJob};
 /// A job for the disk thread.
 pub(crate) enum DiskJob {
     Log(LogJob),
-    /// The result of prefilling the log's next segment file.
+    /// The result of creating the log's next segment file in advance. The file is filled with
+    /// zeroes, which makes later appends fast.
     Prefilled(Result<(), DiskError>),
     /// Clients have queued new writes, and the disk thread should pass them to Raft. It has to
     /// append them to the log afterwards anyway, so this saves waking a second thread.
@@ -91,8 +92,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {
             match self.jobs.recv_timeout(remaining)? {
-                // Another thread has asked this one to run Raft and the state machine once. Do so,
-                // and mark that request as handled, so that the next write wakes this thread again.
+                // A client's write has been queued, and this thread was woken to pass it to Raft.
+                // The call does that. It also clears the flag that suppresses duplicate wake-ups,
+                // so that a later write can wake this thread again.
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }

@@ -148,7 +148,9 @@ pub(super) fn finish(
         return Ok(identity);
     };
     let log = read_log(log_dir, &WalOptions::default())?;
-    // `boot::writer` returns the Raft id of the lone server that has written the log.
+    // A recovery rewrites the log so that this server, under a new Raft id, is the cluster's only
+    // member. `boot::writer` reads the only member's id from the log. If that is the new id, the
+    // recovery has taken effect.
     let raft_id_in_log = log.and_then(|log| boot::writer(&log));
     if raft_id_in_log == Some(raft_id(pending_incarnation)) {
         identity.incarnation = pending_incarnation;

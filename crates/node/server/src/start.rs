@@ -248,8 +248,9 @@ pub fn start(
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let (result_sender, ended) = oneshot::channel();
-    // Waking a thread is expensive, so the disk and network threads may also run the driver when
-    // they have an input for it. `Turns` makes sure that only one thread does so at a time.
+    // `driver` runs Raft and the state machine, normally on the thread that is spawned below.
+    // Waking a thread is expensive, so the disk and network threads may run `driver` themselves
+    // when they have an input for it. `Turns` makes sure that only one thread runs it at a time.
     let turns = job_sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));

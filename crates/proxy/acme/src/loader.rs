@@ -41,7 +41,9 @@ const READS_AT_ONCE_MAX: usize = 16;
 struct Difference {
     recorded_serial: Option<String>,
     held_serial: Option<String>,
-    /// True if this balancer needs an ACME certificate for the name, and can write to the KV store.
+    /// True if this balancer may write its own certificate to the KV store, should the stored one
+    /// be missing, damaged or older. A balancer does that only for host names for which it needs an
+    /// ACME certificate, and only while it can write to the store.
     may_repair: bool,
 }
 

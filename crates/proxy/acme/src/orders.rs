@@ -56,8 +56,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             let now_ms = wall_ms();
             let new_names_max = shared.config.new_names_max;
-            // Measure how long each host name's record has stayed unchanged. Use the monotonic
-            // clock, because the wall clock may be wrong.
+            // The KV store has a record of the certificate orders for each host name. Its
+            // timestamps may come from a wrong wall clock. So also measure, on the monotonic clock,
+            // how long each record has stayed unchanged.
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
@@ -106,8 +107,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the host names whose failed order is retried early if a client connects under that name,
-/// because the CA can then probably reach it too.
+/// Returns the host names whose failed certificate order is retried early if a client connects to
+/// this load balancer under that name. Such a connection suggests that the name resolves to the
+/// balancer, so that the CA's validation can succeed too.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -144,8 +146,9 @@ struct Job {
 }
 
 impl Job {
-    /// Carries out this job's step. Returns the host name, so that the caller knows that it may
-    /// start another job for that name.
+    /// Carries out one piece of work for a host name, such as renewing its certificate. Returns the
+    /// host name so that the caller can mark it as free again, because only one job may run for a
+    /// name at a time.
     async fn run(self, shared: Arc<Shared>) -> String {
         let mut snapshots = shared.snapshot.subscribe();
         let record = self

@@ -36,7 +36,8 @@ pub(crate) struct Shared {
     /// The latest copy of the ACME state that all load balancers share in the KV store, or `None`
     /// until it has first been read.
     pub snapshot: watch::Sender<Option<Arc<Snapshot>>>,
-    /// The error that stopped the last order, if only an operator can resolve it.
+    /// The error of the last certificate order, if it needs an operator's attention, as a missing
+    /// ACL permission does. `None` otherwise.
     pub blocking_error: watch::Sender<Option<AcmeError>>,
     /// Lets only one of this balancer's tasks at a time create the ACME account. A KV lock keeps
     /// other balancers out, but not other tasks here, because they all use the same Consul session.

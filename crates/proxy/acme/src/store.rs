@@ -131,7 +131,8 @@ impl Issuer for Store {
         let held = certificates.get(&*name);
         let is_missing_or_expired = held.is_none_or(|held| held.info().not_after_s < now_s());
         if is_missing_or_expired {
-            // Note that a client has visited this name, which can speed up the next order.
+            // Record that a client has asked for this name, which suggests that the CA can reach it
+            // too. If the last certificate order failed validation, it may then be retried sooner.
             self.visits.note(&name);
         }
         held.map(|held| held.certificate.key.clone())

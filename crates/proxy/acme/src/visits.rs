@@ -42,8 +42,8 @@ impl Visits {
         }
     }
 
-    /// Returns the host names, among those passed to `set_watched`, that a client has requested in
-    /// a TLS handshake.
+    /// Returns the host names that the CA has failed to reach (see `set_watched`), but that a
+    /// client has since requested in a TLS handshake.
     pub fn visited(&self) -> BTreeSet<String> {
         let watched = self.watched();
         let visited = watched.iter().filter(|(_, is_visited)| **is_visited);

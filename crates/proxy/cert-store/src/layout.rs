@@ -104,8 +104,8 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
         ("cert", "pem") if neighbours.contains("privkey.pem") => None,
         ("cert", "pem") if neighbours.contains("key.pem") => Some("key.pem".to_owned()),
         (_, "crt") => Some(format!("{stem}.key")),
-        // The rule for any other `.pem` file. It also applies to a `cert.pem` that has neither
-        // `privkey.pem` nor `key.pem` next to it.
+        // For a `.pem` file that no arm above matches, look for a key file with a similar name. For
+        // example, the key of `a-cert.pem` is in `a-key.pem` or `a-cert.key`.
         (_, "pem") => {
             let base = stem.strip_suffix("-cert").unwrap_or(stem);
             let candidates = [format!("{base}-key.pem"), format!("{stem}.key")];

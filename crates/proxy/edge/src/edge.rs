@@ -143,7 +143,9 @@ impl Edge {
         } else {
             table.set_service(service, &rows.registrations())
         };
-        // The backends forget the service only once it has no instances and is not expected back.
+        // When a service's instances vanish from the catalog, they may stay in use for a grace
+        // period (`may_come_back`), in case their agents are only restarting. So forget a service
+        // without instances only if no such period is running.
         let is_gone = rows.is_empty() && !may_come_back;
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
@@ -274,7 +276,8 @@ impl Edge {
     /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
-        // Only a sidecar proxy has an access log apart from its `Recorder`.
+        // The second argument of `flush` is for the separate access log of a sidecar proxy. This
+        // proxy has none, because `recorder` holds both its access log and its tracer.
         let sidecar_access_log = None;
         tribune_request_log::flush(recorder.as_deref(), sidecar_access_log);
     }

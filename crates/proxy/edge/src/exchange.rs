@@ -37,8 +37,8 @@ pub(crate) struct OpenExchange {
     stickiness: Cell<Option<Stickiness>>,
     /// The request's record for the log, which is completed when the exchange is dropped.
     record: OnceCell<Record>,
-    /// The index, among the route's splits, of the split that gets the request, for the log.
-    /// `Stickiness::split` has the same index, but exists only if the route has a sticky cookie.
+    /// A route may divide its traffic among several backends. This is the index of the backend that
+    /// gets the request, which is kept for the log.
     split: Cell<Option<usize>>,
 }
 

@@ -248,7 +248,8 @@ pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
         .unwrap_or_default()
 }
 
-/// Truncates a value from a client, so that one request cannot fill a queue.
+/// Truncates a value that a client has sent, so that one request cannot fill the queue in which
+/// access log lines or trace spans wait to be written.
 pub(crate) fn truncate(text: &[u8]) -> &[u8] {
     text.get(..FIELD_BYTES_MAX).unwrap_or(text)
 }

@@ -15,7 +15,9 @@ use crate::lock;
 /// How long a flush waits. This is well within the time that service managers give a process to
 /// stop.
 const FINAL_FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
-/// The count of finished rounds for a thread that has stopped, so that no flush keeps waiting.
+/// A flush waits until the worker thread's count of finished passes over its queue reaches a
+/// certain number. When the thread stops, the count is set to this value, so that no flush keeps
+/// waiting.
 const ALL_ROUNDS: u64 = u64::MAX;
 
 /// The handle to a worker thread.
@@ -33,11 +35,12 @@ struct Signal {
 
 #[derive(Default)]
 struct State {
-    /// How soon the worker thread should process its queue. This is the most urgent request since
-    /// the thread last began to do so.
+    /// How soon the worker thread should process its queue. This is the highest priority with which
+    /// the thread has been woken since it began its last pass over the queue.
     priority: WakePriority,
     rounds_begun: u64,
-    /// The number of finished rounds, or `ALL_ROUNDS` once the thread has stopped.
+    /// How many passes over its queue the worker thread has finished, or `ALL_ROUNDS` once it has
+    /// stopped. A flush waits for this count to rise.
     rounds_done: u64,
 }
 
@@ -143,8 +146,9 @@ impl Drop for Worker {
 }
 
 impl Signal {
-    /// Asks the worker thread for a round with at least the urgency `priority`. Returns the number
-    /// of the round that will handle the items queued so far.
+    /// Asks the worker thread to process its queue. `priority` says how soon, unless a more urgent
+    /// call is already pending. The thread's passes over the queue are numbered, and this returns
+    /// the number of the pass that will handle the items queued so far.
     fn raise(&self, priority: WakePriority) -> u64 {
         let mut state = lock(&self.state);
         if priority > state.priority {
@@ -154,8 +158,9 @@ impl Signal {
         state.rounds_begun + 1
     }
 
-    /// Blocks the worker thread until its next round is due. Returns the highest priority that has
-    /// been requested since the previous round began.
+    /// Blocks the worker thread until it is time to process its queue again. Returns the highest
+    /// priority with which other threads have woken the worker since its previous pass over the
+    /// queue began.
     fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
         if matches!(next, NextRound::OnDemand) {
@@ -164,8 +169,9 @@ impl Signal {
                 .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
-        // Pause before the round, to let items accumulate or to back off after a failure. A request
-        // that is urgent enough ends the pause early.
+        // Pause before processing the queue, either to let more log lines or spans accumulate, or
+        // to back off after a failure. Another thread can end the pause by waking the worker with a
+        // high enough priority.
         let (pause, priority_that_ends_pause) = match next {
             NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
             NextRound::AfterBackoff(backoff) => (*backoff, WakePriority::Flush),

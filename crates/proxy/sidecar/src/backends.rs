@@ -32,18 +32,21 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
-/// The load balancer backends of this proxy, one for each target of its current plan.
+/// The load balancer backends of this proxy, one for each destination (*target*) in the proxy's
+/// current configuration.
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The latest list of instances for each source. The lists are kept so that a backend that a
-    /// later plan adds gets its instances right away.
+    /// The latest list of instances for each service, prepared query or address that the proxy
+    /// calls. The lists are kept so that a backend that is added by a later configuration gets its
+    /// instances right away.
     instances: Vec<Instances>,
     /// The error, if the backend of one of the plan's targets could not be built or reloaded.
     pub fault: Option<String>,
 }
 
-/// A target of the plan, together with the backend that connects to its instances.
+/// A destination in the proxy's configuration, such as an upstream service, together with the
+/// backend that connects to its instances.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
@@ -115,7 +118,9 @@ impl Backends {
                     };
                     monitor.warn(message, &target.source.name, &error.to_string());
                     fault = Some(format!("{}: {error}", target.source.name));
-                    // Keep the backend with the outdated TLS files, if there is one.
+                    // If only a reload of changed TLS files has failed, `existing` is the backend
+                    // that was built from the old files. Keep it, so that the service can still be
+                    // called.
                     backends.push(existing);
                 }
             }
@@ -154,8 +159,9 @@ impl Backends {
             .any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
-    /// Passes a new list of instances to the backends with the same source, and stores it for
-    /// backends that are created later.
+    /// Takes a new list of instances for a service, prepared query or address (`instances.source`),
+    /// and passes it to the backends that call that destination. Also stores the list for backends
+    /// that are created later.
     pub fn follow(&mut self, instances: Instances) {
         for planned in &self.all {
             planned.follow(&instances);
@@ -256,7 +262,8 @@ impl Planned {
         self.file_stamps == file_stamps(&self.target)
     }
 
-    /// Makes the backend use these instances, if they belong to its target's source.
+    /// Makes the backend use these instances, if they belong to the service, prepared query or
+    /// address that the backend calls.
     fn follow(&self, instances: &Instances) {
         let Instances {
             source,

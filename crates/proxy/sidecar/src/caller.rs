@@ -132,7 +132,9 @@ impl Caller {
         Ok(())
     }
 
-    /// Says how long each connection that [`Caller::tls`] has made may be used.
+    /// Returns a callback that computes how long a connection made with [`Caller::tls`] may be
+    /// used. A connection must end when the certificate of either side expires, or when the peer's
+    /// CA root loses its trust.
     pub fn lifetimes(self: &Arc<Self>) -> LifetimeSource {
         let caller = self.clone();
         Arc::new(move |peer_chain| {
@@ -207,8 +209,9 @@ impl Callee {
             ));
         };
         let expected = Expected {
-            // `Expected` takes a channel because the service of a prepared query can change. This
-            // service does not, so nothing is sent on the channel.
+            // The name of the service that the peer's certificate must be for. The field is a
+            // channel because the name can change when a proxy calls a prepared query. Here the
+            // name is fixed, so nothing is ever sent.
             service: watch::Sender::new(self.service.clone()),
             datacenter,
         };

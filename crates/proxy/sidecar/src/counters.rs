@@ -42,7 +42,8 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// How many errors since the last report came too late for an error response.
+    /// How many calls have failed too late for the caller to get an error response, as when a
+    /// response breaks off halfway. The count starts again with each report to the agent.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
@@ -57,7 +58,9 @@ pub(crate) struct Counts {
     pub denied: u64,
 }
 
-/// True if the first request, the first error or the first denial has occurred since `before`.
+/// True if one of the three counters has left zero between `before` and `now`. The first allowed,
+/// failed or denied call from a service is reported to the agent without waiting for the next
+/// periodic report.
 fn has_first_of_a_kind(before: Counts, now: Counts) -> bool {
     (before.requests == 0 && now.requests > 0)
         || (before.errors == 0 && now.errors > 0)
@@ -148,8 +151,9 @@ impl Incoming {
             requests: totals.requests - before.requests,
             errors: totals.errors - before.errors,
             denied: totals.denied - before.denied,
-            // This flag covers all calls since the proxy started. It lets a new leader rebuild its
-            // in-memory graph of services, including callers that have not called recently.
+            // True if this proxy has allowed any call from `source` since it started. The leader
+            // keeps a graph of which services call each other, but only in memory. This flag lets a
+            // new leader rebuild the graph, including callers that have not called recently.
             was_allowed: totals.requests > 0,
         };
         let tally = Tally::of_received(&calls);
@@ -181,8 +185,9 @@ impl Incoming {
 pub(crate) struct SentCounters {
     /// The calls that did not fail.
     answered: AtomicU64,
-    /// The calls that the destination answered with an error response. Its proxy reports these too,
-    /// so they are kept apart to let the leader avoid counting them twice.
+    /// The calls that the destination answered with an error response. The destination's proxy also
+    /// reports these errors to the leader. They have a counter of their own, so that the leader can
+    /// avoid counting them twice.
     error_responses: AtomicU64,
     /// The calls that never arrived at the target.
     unreached: AtomicU64,
@@ -257,8 +262,11 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Returns the calls since the last report, if a report is due in this second. The
-    /// `destination` field of the result is empty, and the caller must fill it in.
+    /// Returns the counts of the latest calls to this upstream, if they should be reported to the
+    /// agent in this second. That happens only for a while after a call has failed: every
+    /// `PERIOD_S` seconds, or more often if many calls fail.
+    ///
+    /// The `destination` field of the result is empty, and the caller must fill it in.
     pub fn report(&mut self, second: u64) -> Option<SentCalls> {
         let tally = self.counters.tally();
         let is_period_due = second.is_multiple_of(PERIOD_S) && tally.calls > 0;

@@ -208,8 +208,9 @@ impl Sidecar {
                     "restart the proxy with a valid token"
                 );
             }
-            // This drains the ports for incoming calls. The upstream and metrics ports stay open,
-            // unless the proxy runs inside an agent, where `apply` drains them too.
+            // This drains the ports for incoming calls. A standalone proxy keeps its upstream and
+            // metrics ports open until an operator stops it. A proxy inside an agent has no process
+            // to stop and must end itself, so `apply` drains those ports too.
             Update::Unregistered => {
                 self.plan.set_draining(true);
                 self.apply();
@@ -247,14 +248,15 @@ impl Sidecar {
             .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
-        // Tell the agent that the new configuration is in use. `apply` may not have done so,
-        // because it reports only when an error appears, changes or goes away.
+        // Tell the agent that the new configuration is in use. `apply` sends the same message, but
+        // only when an error has appeared, changed or gone away, so we cannot rely on that.
         self.report_version();
         self.send_heartbeat();
     }
 
-    /// Logs what the proxy cannot use under a new `plan`, unless the current plan has the same
-    /// flaw.
+    /// Logs a warning for each part of the new configuration `plan` that has no effect, and for
+    /// certificate files that no listener uses. A warning that already applied to the current
+    /// configuration is not repeated.
     fn warn_of_unused_parts(&self, plan: &Plan) {
         let proxy = &self.options.id;
         for why in plan

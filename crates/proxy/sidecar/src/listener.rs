@@ -86,7 +86,8 @@ pub(crate) struct VirtualHost {
 }
 
 impl VirtualHosts {
-    /// Builds a virtual host for each of the *sites* that the plan lists for a listener.
+    /// Builds a virtual host for each service that the proxy's configuration places behind this
+    /// listener.
     pub fn new(
         planned_listener: &plan::Listener,
         http: &MeshHttp,
@@ -337,8 +338,9 @@ impl Acceptor for Listener {
         let server_name = tls.and_then(ServerConnection::server_name);
         let virtual_host = virtual_hosts.find(server_name.unwrap_or_default())?;
         if self.is_at_limit(virtual_hosts.connections_max) {
-            // An HTTP service counts requests rather than connections, so the refusal counts as a
-            // call only for a TCP service.
+            // This connection is about to be refused. For a TCP service, add it to the traffic
+            // statistics, in which each connection counts as one call. For an HTTP service the
+            // statistics count requests, and none has arrived yet.
             if !virtual_host.is_http
                 && let Some(caller) = caller
             {
@@ -371,7 +373,8 @@ impl Acceptor for Listener {
     }
 
     fn lifetime(&self, tls: &ServerConnection) -> Option<Lifetime> {
-        // The client of an ingress gateway shows no certificate, and is not part of the mesh.
+        // A client without a certificate, such as that of an ingress gateway, is not part of the
+        // mesh. Return `None` for it, which puts no time limit on its connection.
         let peer_chain = tls.peer_certificates()?;
         let virtual_hosts = self.virtual_hosts.borrow();
         let virtual_host = virtual_hosts.find(tls.server_name().unwrap_or_default());

@@ -115,8 +115,10 @@ impl Monitor {
         };
         let mut state = self.state();
         let is_below_soft_limit = state.pairs.len() < PAIRS_MAX || state.pairs.contains_key(&key);
-        // A caller without a certificate keeps its empty name, which is what keeps its calls out of
-        // the reports to the agent.
+        // Once there are too many counters, further callers are counted together under the name
+        // `WILDCARD`. A caller without a certificate is not renamed. It is not a service, and its
+        // empty name is what excludes it from the reports to the agent about calls between
+        // services.
         let has_certificate = !source.is_empty();
         if !is_below_soft_limit && has_certificate {
             WILDCARD.clone_into(&mut key.source);
@@ -260,8 +262,9 @@ impl Monitor {
 }
 
 impl State {
-    /// Adds the incoming calls whose report is due to `by_service`, under the name of the called
-    /// service. Callers without a certificate have no service name, and are left out.
+    /// Collects the counts of incoming calls that are to be reported to the agent in this second.
+    /// Adds them to `by_service`, under the name of the called service. Callers without a
+    /// certificate have no service name, and are left out.
     fn collect_received_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for (key, incoming) in &mut self.pairs {
             let has_certificate = !key.source.is_empty();
@@ -272,8 +275,8 @@ impl State {
         }
     }
 
-    /// Adds the outgoing calls whose report is due to `by_service`, under the name of the calling
-    /// service.
+    /// Collects the counts of outgoing calls that are to be reported to the agent in this second.
+    /// Adds them to `by_service`, under the name of the calling service.
     fn collect_sent_calls(&mut self, by_service: &mut SortedMap<String, CallReport>) {
         for callee in &mut self.callees {
             let Some(calls) = callee.calls.report(self.seconds) else {

@@ -91,7 +91,9 @@ fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lif
         .as_ref()
         .and_then(|key| key.cert.first().cloned());
     let is_own_valid = own_leaf.is_some_and(|leaf| is_valid_at(&leaf, UnixTime::now()));
-    // An empty `OwnCertificate` has no expiry, so only the instance's certificate then counts.
+    // The connection lasts until the first certificate expires. If the gateway's own certificate is
+    // already invalid, pass an empty one in its place, so that only the instance's certificate
+    // limits the connection's lifetime.
     let no_certificate = OwnCertificate::default();
     let relied_on = if is_own_valid { own } else { &no_certificate };
     Handshake {

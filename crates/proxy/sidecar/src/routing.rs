@@ -136,7 +136,8 @@ fn retry_policy(route: &plan::Route) -> Option<Arc<RetryPolicy>> {
     Some(Arc::new(RetryPolicy {
         count: count.try_into().unwrap_or(1),
         statuses: route.retry_statuses.clone(),
-        // This made-up status asks to retry a request that gets no response at all.
+        // `RETRY_ON_RESET` is not a real HTTP status. The agent puts it in the list of statuses to
+        // say that requests which get no response at all should be retried too.
         on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
     }))
 }
@@ -198,8 +199,9 @@ pub(crate) fn choose<'a>(
     let split = route.random_split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        // Choose the first target with the best (lowest) rank. Working or not yet known instances
-        // rank best, then doubtful ones such as ejected instances, and then none at all.
+        // Choose the first target with the best (lowest) rank. A target ranks best if it has a
+        // working instance, or if its instances are not known yet. Next comes a target whose
+        // instances are all ejected or unhealthy, and last a target without instances.
         targets => targets
             .iter()
             .min_by_key(|target| target.backend.rank())

@@ -44,8 +44,7 @@ pub(crate) struct Connection {
     /// Receives the listener's virtual hosts whenever the plan changes.
     plan_changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
     current: RefCell<Current>,
-    /// The kind of listener (such as inbound or ingress) that accepted the connection. `role` and
-    /// `is_http` stay fixed even if the plan changes later.
+    /// The kind of listener (such as inbound or ingress) that accepted the connection.
     role: Role,
     is_http: bool,
     addresses: Addresses,
@@ -63,7 +62,8 @@ pub(crate) struct Connection {
     _counted: Arc<()>,
 }
 
-/// The virtual host and the intention that apply to a connection under the newest plan.
+/// The virtual host and the intention that apply to a connection under the proxy's newest
+/// configuration.
 struct Current {
     virtual_host: Arc<VirtualHost>,
     intention: Arc<Intention>,
@@ -290,7 +290,8 @@ impl Connection {
         })
     }
 
-    /// Updates `self.current` if the plan has changed since the last call.
+    /// Looks up the connection's virtual host and intention again, if the proxy's configuration has
+    /// changed since the last call.
     fn refresh(&self) {
         let mut plan_changes = self.plan_changes.borrow_mut();
         if plan_changes.has_changed().unwrap_or(false) {
@@ -356,8 +357,8 @@ impl Connection {
                 &intention.name,
             )
         };
-        // A connection that has never been allowed need not be closed here. It has forwarded
-        // nothing, and `authorize` checks it before it does.
+        // A connection that the intentions have never allowed need not be closed here. Nothing has
+        // been forwarded for it yet, and `authorize` checks the intentions before anything is.
         if self.was_allowed.get() && !intention.allows_connection(self.is_http) {
             log_closing();
             return KeepOrClose::Close;
@@ -533,8 +534,8 @@ impl Exchange for OpenExchange {
             .fail(&self.connection.counters, failure, has_response_head);
     }
 
-    /// Called if the client disconnects while it waits for the response. `drop` reports the
-    /// departure again, which `CallOutcome::leave` ignores.
+    /// Records that the client has disconnected while waiting for the response. If the client had
+    /// waited for a long time, an outgoing call counts as a timeout.
     fn note_departure(&self, since_upload: Option<Duration>) {
         self.outcome
             .leave(since_upload.unwrap_or_else(|| self.began.elapsed()));

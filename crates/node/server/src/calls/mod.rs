@@ -82,7 +82,9 @@ impl From<String> for AgentRefusal {
 }
 
 const HOUR_MS: u64 = 3_600_000;
-/// How long an agent's permit to exchange cached service instances is valid if ACLs are enabled.
+/// While no server is reachable, client agents can fetch cached service instances from each other,
+/// if they hold a permit that a server has signed. This is how long a permit is valid if ACLs are
+/// enabled. It is short, because the agent's ACL token might be revoked.
 const PERMIT_MS_WITH_ACLS: u64 = HOUR_MS;
 /// How long an agent's permit to fetch cached service instances from other agents, and to serve
 /// instances to them, is valid if ACLs are disabled. It can be much longer than with ACLs, because
@@ -386,8 +388,9 @@ fn sign_keeper_permit(
 
 /// Replaces the active root of the built-in CA.
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
-    // Read the CA's roots before checking the cluster's `level` (its newest log format), because
-    // the read waits for a leader. A new cluster sets its level only once it has one.
+    // The cluster's `level`, which is checked below, is the newest log format that it may write. A
+    // new cluster sets the level only after electing a leader. So read the CA's roots first,
+    // because that read waits for a leader.
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
@@ -459,7 +462,8 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
         return Err(reason.into());
     }
 
-    // `of_client_agent` makes an agent anonymous if it claims to be a server.
+    // `caller` comes from the agent's request, so the agent could send `Caller::Server` to gain a
+    // server's permissions. `of_client_agent` replaces that value by the anonymous caller.
     let agent_token = caller.clone().of_client_agent();
     let resolve_permissions = || server.permissions(agent_token.clone(), Consistency::Default);
     let permissions = match (resolve_permissions().await, new_node) {
@@ -638,7 +642,9 @@ async fn add_node(
     if !is_new || !is_uuid(node_id) {
         return Err(name_taken(node));
     }
-    // `BuiltIn` writes a row only if it does not exist yet, so only one agent can claim a name.
+    // Store the node's new ACL token, whose accessor id is derived from the node name. `BuiltIn`
+    // stores a token only if none with that id exists, so only the first agent to use a node name
+    // gets one.
     let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
     let outcome = cluster.propose(command, Write::of_server()).await;
     match outcome.map_err(|error| error.to_string())? {
@@ -647,7 +653,8 @@ async fn add_node(
             Ok(())
         }
         Outcome::Refused(refusal) => Err(refusal.to_string().into()),
-        // A token with the same accessor id exists, so another agent has claimed this node name.
+        // A token with the same accessor id already exists. The id is derived from the node name,
+        // so another agent has taken this name.
         _ => Err(name_taken(node)),
     }
 }

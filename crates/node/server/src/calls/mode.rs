@@ -45,7 +45,9 @@ pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
 /// The pause before this server tries again to catch up with a leader.
 const CATCH_UP_RETRY_TIME: Duration = Duration::from_millis(250);
-/// How long the response to a change of the mode waits for all servers to update their gossip tags.
+/// During a migration from or to Consul, an operator can make this cluster visible to Consul's
+/// agents, or hide it from them. Each server does so by changing its gossip tags. This is how long
+/// the response to the operator waits for all servers to do that.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why an operator's request to change the cluster's mode is refused.
@@ -218,7 +220,9 @@ async fn carry_out(
     {
         let is_cluster_serving = mode == Mode::Serving;
         await_tags(pool, is_cluster_serving).await;
-        // The command's outcome is a flag that says whether the mode was different before.
+        // If the cluster has only just started to accept writes, announce a new leader by gossip.
+        // That makes agents retry their failed catalog registrations at once. The flag in `outcome`
+        // is false if the cluster was already in the requested mode.
         let has_mode_changed = outcome == Outcome::Flag(true);
         if is_cluster_serving && has_mode_changed {
             pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec())
@@ -228,8 +232,12 @@ async fn carry_out(
     Ok(())
 }
 
-/// Verifies that the Consul servers that `change` needs stopped really are, and then announces by
-/// gossip that they have stopped.
+/// Verifies that Consul's servers have stopped during a migration, and then announces that by
+/// gossip.
+///
+/// If `change` makes this cluster accept writes, all of Consul's servers are checked, because the
+/// two clusters must not both accept writes. Otherwise, only the servers that the operator has
+/// listed as stopped are checked.
 async fn verify_and_announce_stopped(
     pool: &PoolHandle,
     datacenter: &str,
@@ -348,8 +356,9 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
     }
 }
 
-/// Waits until the gossip tags of all living Tribune servers match the new mode. A timeout is not
-/// an error, because the response to the operator shows which servers have not switched yet.
+/// Waits until all living Tribune servers have changed their gossip tags, so that Consul's agents
+/// see them as servers (if `is_cluster_serving`) or ignore them. A timeout is not an error, because
+/// the response to the operator shows which servers have not switched yet.
 async fn await_tags(pool: &PoolHandle, is_cluster_serving: bool) {
     let have_all_switched = |members: &Members| {
         servers(members)

@@ -56,7 +56,8 @@ impl ClientConnections {
             };
             let first = &connection.first;
             let is_server_full = agents.len() >= AGENTS_MAX;
-            // If both limits are reached, the refusal names the limit for the agent's address.
+            // Apply the limit on connections from the agent's IP address, and then the limit on the
+            // total number of agents.
             let admission = match CountedConnection::admit(&counts, first, address, &server) {
                 Ok(_) if is_server_full => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
                 admission => admission,

@@ -93,8 +93,9 @@ struct Agent {
     knows_tokens: AtomicBool,
     /// Notified when the agent asks for the server's status.
     asked_status: Notify,
-    /// When the cluster's status was last attached to the changes that are streamed to this agent,
-    /// in seconds since the server started.
+    /// When this server last sent the cluster's status to the agent along with streamed changes, in
+    /// seconds since the server started. Sending the two together saves the agent from polling for
+    /// the status.
     status_attached_at_s: AtomicU64,
     /// The sending side of the connection.
     frames: Frames<WriteHalf<Stream>>,
@@ -238,8 +239,9 @@ impl AgentConnection {
         }
     }
 
-    /// Answers a control message at once, and starts a subscription for `Follow`. Any other request
-    /// is normalised by `with_caller_and_origin`, and goes to `RequestHandler::run` in a new task.
+    /// Begins to handle one request from the client agent. A quick request, such as a cancellation
+    /// or a question about the server's status, is handled right here. Reads, writes, subscriptions
+    /// and other slow work each run in a new task.
     async fn start(&mut self, request: AgentRequest) {
         let AgentRequest {
             number,

@@ -91,8 +91,9 @@ async fn follow(
             Box::pin(send_seal(handler, service, caller)).await;
         }
         tokio::select! {
-            // If `reader` was told above to write batches straight to the connection, it yields
-            // only those that it could not write at once.
+            // `reader` yields batches of changes for the agent. If `send_directly` was called
+            // above, batches normally go to the connection without waking this task. `reader` then
+            // yields only those that could not be written without waiting.
             batch = reader.next() => Box::pin(handler.send_rows(batch?.shared().clone())).await,
             () = next_seal_due => {}
         }

@@ -415,7 +415,8 @@ async fn test_data(
 }
 
 /// Returns the names of the local and the remote primary, for the check that two datacenters agree
-/// on their primary. A name that the check should ignore is replaced by `NO_PRIMARY`.
+/// on their primary. Whether they must agree depends on which of them has ACLs enabled, so a name
+/// may be replaced by an empty string, which means "no primary".
 fn primaries_to_compare<'a>(
     primary_here: &'a str,
     has_acl_here: bool,
@@ -431,7 +432,8 @@ fn primaries_to_compare<'a>(
         // ACLs on only one side are a misconfiguration, which must show up as a mismatch.
         (true, false) => (primary_here, NO_PRIMARY),
         (false, true) => (NO_PRIMARY, primary_there),
-        // Without ACLs, only the service mesh can need a primary, so a missing one is no mismatch.
+        // Without ACLs, a datacenter needs a primary only if it uses the service mesh. It may
+        // therefore be right to name none, so compare the names only if both datacenters have one.
         (false, false) if are_both_set => (primary_here, primary_there),
         (false, false) => (NO_PRIMARY, NO_PRIMARY),
     }

@@ -171,8 +171,9 @@ async fn promote(
     if promotion::is_outdated(after_checks.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    // `claim` is the announcement to the other datacenters that this one is the new primary. None
-    // is needed if this datacenter is already the primary, and all reachable datacenters know that.
+    // `claim` is the announcement to the other datacenters that this one is the new primary. There
+    // is nothing to announce if this datacenter is already the primary, and all reachable
+    // datacenters know that.
     let Some(claim) = promotion::claim(after_checks.context(), &peers) else {
         return Ok(report);
     };
@@ -187,13 +188,16 @@ async fn promote(
         return Ok(report);
     }
 
-    // The promotion is forced, or the old primary is unreachable. If the old primary can hand over,
-    // try to fetch its last changes before taking over, so that they are not lost.
+    // We get here if the old primary is unreachable, or if the operator has forced the promotion.
+    // In the second case the old primary may still be running. If so, try to fetch its last changes
+    // before taking over, so that they are not lost.
     if can_hand_over {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) => {
-                // A broken replication token could be why the promotion is forced, so fall back on
-                // the operator's token. If that fails too, `catch_up` logs it, and we go on.
+                // Fetch the old primary's last changes with the replication token. That token may
+                // be broken, which could be why the operator has forced this datacenter to take
+                // over. So fall back on the operator's token. If that fails too, `catch_up` logs
+                // the error, and we go on.
                 let replication_token = after_checks.context().token();
                 let has_caught_up =
                     reconcile::catch_up(server, old_primary, &replication_token).await;

@@ -116,8 +116,9 @@ impl ScopeCopy<'_> {
             FollowStep::AskEarlier(waits_for_change) => {
                 let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
-                // Ending this wait early cannot lose a change, because all of the source's rows are
-                // read afterwards.
+                // Wait for a change in the datacenter that we replicate from, but stop waiting if
+                // the local state changes first. Stopping early loses nothing, because all the
+                // replicated rows are read again afterwards.
                 if waits_for_change {
                     tokio::select! {
                         changed = rolling_upgrade::change(&*remote, scope, &token, index) => {
@@ -128,7 +129,8 @@ impl ScopeCopy<'_> {
                 }
                 FollowInput::Earlier(rolling_upgrade::rows(&*remote, scope, &token).await?)
             }
-            // If the source does not report its status, pause and let `follower` choose again.
+            // Ask the datacenter that we replicate from for its status. If that fails, pause, and
+            // then let the state machine `follower` decide on the next step.
             FollowStep::AskStatus => match reconcile::federation_status(server, source).await {
                 Ok(source_status) => FollowInput::FederationStatus(source_status),
                 Err(_) => {

@@ -18,16 +18,18 @@ use tribune_state::{Caller, Key};
 use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};
 use crate::Server;
 
-/// How long to wait for another datacenter to say whether a purge has reached it. That datacenter
-/// waits up to `COPY_WAIT_MAX` for replication, and connecting to it takes up to `DIAL_LONGEST`.
+/// After old values were purged from the KV history, this is how long to wait for another
+/// datacenter to say whether it has erased them too. That datacenter waits up to `COPY_WAIT_MAX`
+/// for replication, and connecting to it takes up to `DIAL_LONGEST`.
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
-/// Whether a purge has reached one other datacenter.
+/// Whether another datacenter has erased the old values that were purged from the KV history here.
 enum Progress {
     /// The datacenter has none of the purged values.
     Reached,
-    /// The datacenter may still have purged values. The text tells the operator why.
+    /// The datacenter might still hold some of the values that were purged here. The text tells the
+    /// operator why.
     Unreached(String),
 }
 

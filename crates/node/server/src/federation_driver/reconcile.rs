@@ -61,8 +61,9 @@ pub(super) async fn run(server: Server) {
             has_new_members,
         );
         logger.report(&server, current.context());
-        // Without other datacenters, this loop may poll less often. During a rolling upgrade it may
-        // not, because nothing wakes it when the last server is upgraded.
+        // Without other datacenters there is little to do, so the loop pauses longer between
+        // passes. During a rolling upgrade it keeps the short pause. It must set up replication
+        // once the last server is upgraded, and nothing wakes it when that happens.
         let are_all_upgraded = current.view.copies().has_begun();
         let is_quiet = are_all_upgraded && is_alone(&server, current.context());
         drop(current);
@@ -150,8 +151,9 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
         );
     }
 
-    // Catching up is not complete without the mesh's CA roots, or the new primary would start a new
-    // trust domain. A former primary needs no copy, because its own roots belong to that domain.
+    // This datacenter is about to become the primary. If the mesh is enabled, it also needs the old
+    // primary's CA roots, or it would start a new trust domain. That does not apply if it has been
+    // the primary before, because its own roots then belong to the existing trust domain.
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_primary_roots = context.view.mesh_ca().primary.is_some();

@@ -99,13 +99,15 @@ pub(super) async fn settle(
             });
         }
 
-        // Conflicts may have appeared or ended during the wait, so the checks and the writes below
-        // use a new snapshot and a new choice of rows.
+        // While we waited for replication to catch up, the set of rows that differ between the two
+        // datacenters may have changed. So select the rows to overwrite again, from a new snapshot
+        // of the state.
         (current, chosen) = choose_rows(server, permissions, settlement)?;
         chosen = check_keeping_copy(&current, settlement, chosen, awaited)?;
     } else {
-        // Keeping the source's rows deletes the chosen rows that exist only here. Refuse if a
-        // remaining token or role refers to such an ACL policy or role.
+        // The operator wants the `chosen` rows to match the datacenter that we replicate from, so
+        // those that exist only here will be deleted. Refuse if that would delete an ACL policy or
+        // role that a remaining token or role refers to.
         rules::check_users(current.context(), &chosen)?;
     }
 
@@ -209,8 +211,9 @@ fn log_settled(settled: &Differences, keep: Side, permissions: &Permissions) {
     }
 }
 
-/// Finds the conflicts that `settlement` selects. Returns the snapshot of this server's state that
-/// was searched, and the ids of the rows.
+/// Finds the rows that differ between this datacenter and the one that it replicates from, and that
+/// the operator's request `settlement` asks to make equal. Returns the snapshot of this server's
+/// state that was searched, and the ids of the rows.
 fn choose_rows(
     server: &Server,
     permissions: &Permissions,
@@ -274,8 +277,9 @@ async fn await_changes(
     };
     let answer = answer
         .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
-    // There is no answer if the source runs an older version, which cannot report its changes. The
-    // copy may then be behind.
+    // There is no answer if the datacenter `source` runs an older version of Tribune, which cannot
+    // report its changes. We then cannot tell whether we have replicated all of them, so fail
+    // rather than risk overwriting one.
     let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
 
     let wanted = answer.head.position;
@@ -332,7 +336,8 @@ async fn heads_of_other_copies(
         }
     };
     let answers = join_all(names.into_iter().map(ask)).await;
-    // Drop the datacenters that gave `Ok(None)`, and fail at the first error.
+    // Leave out the datacenters that are too old for the query or have ACLs disabled, which gave
+    // `Ok(None)`. Fail if any other datacenter gave an error.
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 

@@ -45,7 +45,8 @@ enum Inclusion {
     Included,
     /// The caller has asked about other data.
     NotAskedFor,
-    /// The caller may not read the replicated keys, so the report is marked as incomplete.
+    /// The caller lacks permission to read the replicated keys. Their status is left out of the
+    /// datacenter's report, which is marked as incomplete.
     Forbidden,
 }
 
@@ -185,8 +186,9 @@ pub fn report(
         }
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
-        // Report other servers' broken replication tokens only once, on the first kind of
-        // replicated data that has no failure of its own.
+        // `bad_token_failure` is a message that other servers have a broken replication token. It
+        // should appear only once in the report, so `take` moves it to the first entry that has no
+        // failure of its own to show.
         let failure = failure.or_else(|| bad_token_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
@@ -262,8 +264,9 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
-        // Token revocations that the primary has yet to apply are retried automatically. So they go
-        // into `failure`: `differences` is only for conflicts that an operator must settle.
+        // The primary may not have deleted some tokens yet that were revoked here. Report those in
+        // `CopyState::failure`. They do not belong in `CopyState::differences`, which is for rows
+        // that an operator must resolve, because revocations are retried automatically.
         let revocations = differences::summary_of_revocations(&current.view, &scope);
         states.push(CopyState {
             subject: subject(&scope),

@@ -57,8 +57,8 @@ pub async fn prepare(
     // - A read that this server makes on its own behalf (`Caller::Server`). It has no token, so the
     //   primary would treat it as anonymous.
     let may_forward = read.source != Source::Agent && *caller != Caller::Server;
-    // With token replication turned off, a secondary replicates the primary's policies and roles,
-    // but has only some of its tokens.
+    // With token replication turned off, a secondary replicates the primary's policies and roles.
+    // It stores one of the primary's tokens only after a client has used that token here.
     let has_only_some_tokens =
         || !context.is_primary() && context.lacks_tokens() && context.view.has_acl_copies();
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
@@ -109,7 +109,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         let answer = if are_all_upgraded {
             let no_wait = None;
             let reply = follow::changes(server, &primary, query.clone(), caller, no_wait).await;
-            // A failed request ends the lookup. A primary that is too old replies with `None`.
+            // Give up on the token if the request to the primary fails. The reply is `Ok(None)` if
+            // the primary's version is too old to understand the replication query.
             reply.ok()?
         } else {
             None
@@ -126,7 +127,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             legacy_token = rows.first().cloned();
         }
 
-        // Store the token, waiting first if this datacenter is not ready for it.
+        // Store the token. This may have to wait until ACL replication has delivered the policies
+        // that the token refers to.
         loop {
             let current = CurrentContext::of(server);
             let step = match &answer {

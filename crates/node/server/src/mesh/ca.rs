@@ -160,8 +160,9 @@ pub(super) async fn configure(
 
     let is_key_or_root_changed =
         new.private_key != old.private_key || new.root_cert != old.root_cert;
-    // A new root is built only from the operator's private key, so removing `PrivateKey` keeps the
-    // active root. The validation above has already refused a `RootCert` without a key.
+    // Replace the CA's root if the operator has set a new `PrivateKey` or `RootCert`. Merely
+    // removing `PrivateKey` from the configuration keeps the active root. A `RootCert` without a
+    // key has already been refused above.
     let root = if is_key_or_root_changed && !new.private_key.is_empty() {
         let active_root = rotation::active_root(&view)?;
         Some(new.new_root(active_root).map_err(|error| failed(&error))?)
@@ -378,8 +379,9 @@ fn signing_interval(settings: &CaSettings) -> Duration {
 /// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_interval(&settings(server, &server.state()));
-    // Each signature counts as `interval` of work, and `busy_until` is when all earlier ones are
-    // worked off. Allowing a backlog of up to `BURST` permits short bursts.
+    // This rate limit is a leaky bucket. Each allowed request moves `busy_until` ahead by
+    // `interval`. A request is refused while `busy_until` is more than `BURST` in the future, so
+    // short bursts can pass.
     let mut busy_until = server
         .mesh()
         .signing_until

@@ -150,7 +150,9 @@ pub(super) fn call(
             if is_passed_on || matches!(mesh_call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
-            // Do not retry a forwarded call here: the secondary retries when it gets this error.
+            // `is_passed_on` means that a secondary datacenter has forwarded the call to this one.
+            // If this one is not the primary, say so at once instead of retrying in this loop. The
+            // secondary then retries the call itself.
             if is_passed_on && !is_primary(server) {
                 return not_primary_error(server).into_outcome();
             }

@@ -100,11 +100,12 @@ pub(crate) async fn obstacles(
         Ok(merged) => merged,
         Err(error) => return vec![error.to_string()],
     };
-    // A promotion inherits only the stored copy of the primary's settings. The fetch above has
-    // written that copy, unless a server in either datacenter runs an older version of Tribune.
+    // When this datacenter becomes the primary, it takes over the old primary's CA settings from
+    // `stored_copy`. The fetch above normally updates that copy, but cannot if a server in either
+    // datacenter runs an older version of Tribune. The fetched settings would then be lost.
     let is_fetched_but_not_stored = shared_by_primary != stored_copy;
-    // Nothing is lost if this datacenter already uses the same certificate lifetimes and signing
-    // rate as the primary.
+    // Failing to take over the primary's CA settings does no harm if this datacenter already uses
+    // the same certificate lifetimes and signing rate.
     let would_change_values = || !merged_settings.has_values_of(&ca::settings(server, &view));
     if is_fetched_but_not_stored && would_change_values() {
         conflicts.push(format!(
@@ -116,8 +117,9 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches the primary datacenter's CA settings, or returns `None` if that fails. Also stores them
-/// for a later promotion, unless a server in either datacenter is too old to support that.
+/// Fetches the primary datacenter's CA settings, or returns `None` if that fails. Also stores them,
+/// so that this datacenter can take them over if it becomes the primary. They are not stored if a
+/// server in either datacenter is too old to support that.
 async fn fetch_and_try_to_store_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -139,8 +141,9 @@ async fn fetch_and_try_to_store_settings(
     Some(SharedSettings {
         has_own_key: !settings.private_key.is_empty(),
         has_own_root: !settings.root_cert.is_empty(),
-        // `shared` fills in the remaining fields. It expects the primary's root, but ours will do:
-        // the root affects only `has_own_key` and `has_own_root`, which are overridden here.
+        // Derive the remaining fields from the primary's CA configuration. `shared` also takes the
+        // primary's root certificate, but uses it only for the two fields that are set above. So
+        // passing this datacenter's own root does no harm.
         ..settings.shared(config, view.connect().active()?)
     })
 }

@@ -56,8 +56,8 @@ pub fn run(server: Server) -> Task {
             let Err(error) = update_roots_and_wait(&server, is_primary).await else {
                 mesh.set_root_error(None);
                 last_logged.clear();
-                // In a secondary, the update has already waited for the next change. In the primary
-                // it returns at once, so wait here to avoid a busy loop.
+                // In a secondary datacenter, `update_roots_and_wait` has already waited for the CA
+                // to change. In the primary it returns at once, so wait here to avoid a busy loop.
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, primary_changes.changed()).await;
                 }
@@ -125,7 +125,8 @@ async fn update_roots_and_wait(server: &Server, is_primary: bool) -> Result<(), 
     } else {
         None
     };
-    // Without a report, assume to be safe that some datacenter lacks the primary's active root.
+    // `report` is the primary's answer about which datacenters lack its active CA root. If we have
+    // no answer, be cautious and assume that some datacenter lacks that root.
     let others_may_lack_root = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)

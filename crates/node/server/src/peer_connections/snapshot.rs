@@ -238,8 +238,9 @@ impl SnapshotTransfers {
         for number in [index, term, offset, self.raft_id] {
             request.put_u64_le(number);
         }
-        // Cut off our Raft id if the other server runs Tribune's first version, which does not
-        // expect it.
+        // The request ends with our Raft id, which Tribune's first version does not expect, so cut
+        // the id off for such a server. `is_proven` is false only for that version, because it
+        // alone does not prove in the handshake that it knows the gossip key.
         request.truncate(request_bytes(*is_proven));
 
         let exchange = async {

@@ -88,7 +88,8 @@ pub(super) async fn candidate(
             let service_instances = cluster.read(instances_query(service_read), read).await?;
             let is_filtered = service_instances.shared().answer().is_filtered;
             let subset = None;
-            // `behind_proxies` stays `None` if ACLs hide all of the service's instances.
+            // If ACLs hide all of the service's instances, this gives `None`, and the proxies are
+            // ranked by their own health alone.
             behind_proxies = ServiceBehindProxies::new(&service_instances, is_filtered, subset);
         }
         rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();

@@ -274,15 +274,17 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
         // Restoring a backup builds up a second complete state. When that restore ends or is
-        // replaced by another, `previous` may hold the last reference to that state.
+        // replaced by another, `previous` may hold the last reference to that state. Freeing it is
+        // slow, so `previous` is then dropped on another thread below.
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
         let may_free_whole_state = published.events.contains(&Event::Reset)
             || restore_id(&previous) != restore_id(&published.view);
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
-        // A withdrawn cluster leaves the datacenter to Consul's servers. Its blocking queries must
-        // be woken, or they would keep waiting here for changes that happen only in Consul.
+        // A cluster is *withdrawn* when an operator hides it so that Consul's servers can take
+        // over. Its blocking queries must then be woken, or they would keep waiting here for
+        // changes that happen only in Consul.
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 

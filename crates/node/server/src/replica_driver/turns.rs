@@ -85,8 +85,9 @@ impl Turns {
         state.turn()
     }
 
-    /// Like `wait_and_take_turn`, but also returns `None` if another thread holds the lock, or if
-    /// the replica has not started yet.
+    /// Processes the jobs that are queued for the replica (the server's Raft core), and returns how
+    /// long the replica can then sleep. Returns `None` without waiting if another thread is already
+    /// processing them, or if the replica has not started yet or has stopped.
     fn try_take_turn(&self) -> Option<Duration> {
         let mut state = self.state.try_lock().ok()?;
         state.turn()

@@ -64,7 +64,8 @@ pub(crate) async fn place(
 /// certificate. Such an order is worth placing again without the field.
 fn may_be_caused_by_replaces(error: &Error, status: StatusCode) -> bool {
     let lacks_feature = matches!(error, Error::Unsupported(_));
-    // If the CA creates the order but ignores the field, the ACME library returns an error.
+    // If the CA creates the order but ignores `replaces`, the ACME library treats that as an error.
+    // The HTTP status of such an error is 201 Created.
     let has_ignored_field = status == StatusCode::CREATED;
     // The CA may also refuse the `replaces` field, perhaps because another order already replaces
     // the certificate that the field names.
@@ -147,8 +148,9 @@ pub(crate) async fn request_validation(
     kind: ChallengeKind,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    // The function `challenge` has already fetched this authorization and reported any error.
-    // `order` has cached the authorization, so this sends no request.
+    // The function `challenge` has already fetched the order's authorization, and `order` has
+    // cached it, so this sends no request to the CA. An error needs no handling here, because
+    // `challenge` would have reported it.
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };

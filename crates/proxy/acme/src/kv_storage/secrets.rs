@@ -70,7 +70,8 @@ async fn is_history_off(cluster: &Cluster, key: &str) -> Result<bool, AcmeError>
     let no_wait = Duration::ZERO;
     let answer = cluster.get(old_version, no_wait).await?;
     match answer.status {
-        // The expected error is: the history of "KEY" is off
+        // If the servers keep no old values, they refuse to read one with this message: the history
+        // of "KEY" is off
         400 => Ok(answer.body.trim_ascii().ends_with(b"\" is off")),
         200 | 404 => Ok(false),
         403 => Err(denied_key(key)),

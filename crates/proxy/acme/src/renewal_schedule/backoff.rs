@@ -69,8 +69,9 @@ pub(crate) struct NameRecord {
     /// The point in time at which the pause after the last attempt ends, in milliseconds since
     /// 1970.
     pub retry_ms: u64,
-    /// The error of the last failed attempt, for display to operators. It stays empty until a
-    /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
+    /// The error of the last failed attempt to order a certificate, for display to operators. A
+    /// brief outage is not worth reporting, so this stays empty until a failure delays the next
+    /// attempt by more than `QUICK_PAUSE_MS_MAX`.
     pub error: String,
     /// The ACME challenge type that the next certificate order normally tries first. After a
     /// successful order, this is the type that worked. After a failed validation, it is a different
@@ -87,8 +88,8 @@ impl NameRecord {
     /// unchanged for the backoff's full length. `age_ms` is how long the caller has seen the record
     /// unchanged.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
-        // Both timestamps come from the same clock, so their difference is the right length of the
-        // pause even if that clock was wrong.
+        // The load balancer that made the last attempt wrote both timestamps. So their difference
+        // is the true length of the backoff, even if that balancer's clock was wrong.
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let end_by_own_clock_ms = now_ms.saturating_add(remaining_ms);
@@ -130,8 +131,9 @@ impl NameRecord {
                 pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
             _ => {
-                // `begin` has added this attempt to `outages` in advance, in case the load balancer
-                // restarts during the attempt. Subtract it to get the number of earlier outages.
+                // `outages` counts the attempts that got no decision from the CA. `begin` has
+                // counted the current attempt in advance, so that a restart of the load balancer
+                // cannot skip the backoff. Subtract that attempt to get the number of earlier ones.
                 let earlier_outages = self.outages.saturating_sub(1);
                 pause_after_ms(OUTAGE_PAUSES_MS, earlier_outages)
             }

@@ -18,7 +18,9 @@ use crate::records::ChallengeKind;
 
 /// How long the CA takes to forgive one failed validation of a host name.
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
-/// The largest debt, or time until all failed validations are forgiven, that the CA allows.
+/// Models the CA's rate limit on failed validations of a host name. Each failure adds
+/// `DEBT_PER_FAILURE_MS` to the name's *debt*, a duration that shrinks as time passes. A validation
+/// must wait if its failure would raise the debt above this limit.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 /// After a failed validation, a client's TLS handshake for the host name can trigger a new
 /// certificate order. These are the minimum pauses between the failure and that order, when one,
@@ -94,12 +96,13 @@ pub(crate) struct EarlyRetry {
     pub order_kind: OrderKind,
 }
 
-/// The circumstances of an attempt that has failed.
+/// Facts about a failed attempt to order a certificate, which help to decide when and how to retry.
 pub(crate) struct AttemptContext<'a> {
     /// The ports on which the load balancer was listening when it tried to order the certificate.
     pub ports: &'a BTreeSet<u16>,
-    /// True if this certificate order was an early retry. If it has failed validation too, the next
-    /// one normally tries a different challenge type.
+    /// True if this certificate order was started before its backoff had ended, because the host
+    /// name seemed to have become reachable. Such an order guesses which challenge type will work.
+    /// If its validation fails, the next order normally tries the other type.
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
     pub retry_after_ms: u64,
@@ -153,8 +156,9 @@ impl FailedValidations {
         wait_for_room_ms(debt_ms, 1 + reserved_failures)
     }
 
-    /// Returns true if the last certificate order failed validation, and a client's visit to the
-    /// host name would trigger an early retry.
+    /// Returns true if the last certificate order failed validation, and would be retried before
+    /// its backoff ends if a client asked for the host name in a TLS handshake. Such a handshake
+    /// suggests that the CA can reach the name too.
     pub fn awaits_visit(&self) -> bool {
         self.last
             .as_ref()

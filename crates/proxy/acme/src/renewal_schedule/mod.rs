@@ -40,8 +40,9 @@ const KEPT_DAYS: u64 = 30;
 /// The time is short, because nothing else keeps such keys from piling up. The weekly limit on new
 /// host names (`acme.max_new_certificates`) does not count the names that the CA has refused.
 const FAILED_KEPT_DAYS: u64 = 1;
-/// Before deleting an unused host name's KV keys, a load balancer must have seen its record stay
-/// unchanged for this long on the monotonic clock. This guards against a wrong wall clock.
+/// Before deleting an unused host name's KV keys, a load balancer must have seen the name's record
+/// of certificate orders stay unchanged for this long, on the monotonic clock. Otherwise, a wall
+/// clock that is far ahead could make recent keys seem old enough to delete.
 const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
 /// Everything that a load balancer needs to decide which certificates to order, renew or delete
@@ -65,8 +66,9 @@ pub(crate) struct Observations {
     /// The host names that a client has requested in a TLS handshake since the last attempt to
     /// order their certificate.
     pub visited: BTreeSet<String>,
-    /// How long this load balancer has seen each host name's record stay unchanged. Backoffs and
-    /// deletions take this into account, because a record's timestamps may come from a wrong clock.
+    /// How long this load balancer has seen each host name's record in the KV store stay unchanged.
+    /// A record's timestamps may come from a wrong clock, so these ages also help to decide when to
+    /// retry a failed order, and when to delete an unused name's keys.
     pub ages: Ages,
 }
 
@@ -261,7 +263,9 @@ pub(crate) fn next_order(
     // It is time to order a certificate for this host name, but the CA's rate limits may still
     // force a delay.
     let usual_kind = record.map_or(OrderKind::First, NameRecord::order_kind);
-    // An early retry replaces `OrderKind::Retry` by a kind with a more generous rate limit.
+    // Retries of failed orders have a strict rate limit, because they are likely to fail again.
+    // `early_retry` is set if there are signs that the CA can reach the host name after all. The
+    // retry then gets a more generous limit.
     let kind = usual_kind.with_early_retry(early_retry);
     let name_delay = if kind == OrderKind::Renewal {
         None

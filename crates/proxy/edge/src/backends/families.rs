@@ -34,7 +34,9 @@ use crate::tls::lifetime_until_expiry;
 /// handshake, possibly with another continent.
 const EXTERNAL_CONNECT_TIME_MAX: GoDuration = GoDuration::from_secs(5);
 
-/// Creates the load balancer's backends, and keeps track of the families that they share.
+/// Creates the load balancer's backends. Backends that connect to their instances in the same way
+/// share their settings and connection pools. This type keeps track of that shared state, which is
+/// called a `Family`.
 pub(super) struct Families {
     config: Arc<Config>,
     by_key: HashMap<FamilyKey, CachedFamily>,
@@ -179,7 +181,8 @@ impl Families {
         } = &*self.config;
         let is_tcp = false;
         let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), is_tcp, balancer);
-        // This backend serves many services, so it keeps no mesh server name, which names just one.
+        // `build_tls` can also return the TLS server name of one mesh service. Discard that name,
+        // because this backend serves many services.
         let tls = build_tls(&self.config, &family_key)?.map(|tls| tls.client_config);
         let (family, selected_services) = Family::new(balancer.clone(), tls, own_place.clone())?;
         let mut backend = Backend::member(&family, BY_HOST);
@@ -257,8 +260,10 @@ impl Families {
     /// Returns the TLS settings with which the backends with `family_key` connect to their
     /// instances, from the cache if possible. Returns `None` if they use no TLS.
     fn cached_tls(&mut self, family_key: &FamilyKey) -> Result<Option<FamilyTls>, BackendError> {
-        // Only the settings for TLS to instances outside the mesh are cached. They differ in
-        // nothing but whether certificates are verified, so that flag is the key of the cache.
+        // Cache only the TLS settings for catalog instances outside the mesh. They differ in
+        // nothing but whether certificates are verified, so that flag is the key of the cache. It
+        // would not suffice for the mesh, where the settings depend on the service, or for servers
+        // outside the catalog, which have a separate set of trusted roots.
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,
             _ => return build_tls(&self.config, family_key),
@@ -279,7 +284,8 @@ impl Families {
 }
 
 impl FamilyKey {
-    /// Returns the family key for a server outside the catalog.
+    /// Describes how a backend connects to a server outside the catalog. Backends with equal
+    /// results share their settings and connection pools.
     fn external(has_tls: bool, verifies: bool) -> FamilyKey {
         let security = if has_tls {
             Security::Tls { verifies }

@@ -86,7 +86,9 @@ impl StaleServices {
         self.mark_and_list_removed(service);
     }
 
-    /// Marks `service` as stale, and returns the list of its removed backends.
+    /// Notes that the backends of `service` need a new list of instances. Returns the list of the
+    /// service's backends that have just been removed from the load balancer, so that the caller
+    /// can add to it.
     fn mark_and_list_removed(&mut self, service: &str) -> &mut Vec<Arc<Slot>> {
         self.removed_by_service
             .entry(service.to_owned())
@@ -399,7 +401,8 @@ impl Backends {
             let Some((backend, address_rows)) = slot.backend.load_full().zip(address_rows) else {
                 continue;
             };
-            // A backend that service tags declare gets only the instances with those tags.
+            // Instances can define routes in their service tags. The backend of such a route gets
+            // only the instances whose tags define the route.
             let tagged =
                 declared_rows
                     .filter(|_| slot.is_declared())

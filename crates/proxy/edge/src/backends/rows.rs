@@ -189,7 +189,9 @@ impl Rows {
         declarations: &[&'a [BackendKey]],
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.contents().zip(declarations);
-        // False if only unhealthy instances declare the same routes as these tags do.
+        // Takes the service tags of an instance, and returns false if only unhealthy instances
+        // define the routes in those tags. The access rules in such tags are ignored for a backend
+        // that has healthy instances.
         let has_healthy_declarer = |tags: &[String]| !table.is_down(service, tags);
         let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
         for (contents, keys) in rows.clone() {

@@ -105,7 +105,8 @@ impl Output<'_> {
 
     /// Writes the facts of the combined log format as JSON fields. See [`Output::combined`].
     fn json(&mut self, summary: &Summary<'_>, time: &str) {
-        // `time` opens the JSON object and its `time` string, and ends after the seconds.
+        // The argument `time` holds the start of the line up to the seconds, such as
+        // `{"time":"2025-01-31T12:00:00`. The milliseconds and the closing quote are added below.
         self.raw(time);
         self.fraction(summary.end.subsec_millis().into());
         self.raw("Z\",\"client\":\"");

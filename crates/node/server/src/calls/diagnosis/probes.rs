@@ -16,8 +16,9 @@ use tribune_state::Caller;
 use super::state::lock;
 use crate::{Server, federation_driver};
 
-/// How often each datacenter is probed, and also how long it has to answer. This is long enough for
-/// the link to that datacenter to switch away from a server that hangs.
+/// How often this server checks that each other datacenter answers requests, and also the timeout
+/// of one check. If a server in that datacenter hangs, this leaves enough time to switch to another
+/// one.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Probes the other datacenters until the future is dropped. Sleeps while there are none.

@@ -189,7 +189,8 @@ fn challenge_header(realm: &str) -> HeaderValue {
 }
 
 impl Hashers {
-    /// Returns the semaphore that all routes of `service` share, and creates it if necessary.
+    /// Returns the semaphore that lets all routes of `service` together run only one password hash
+    /// at a time. Creates the semaphore if necessary.
     fn turn_of(&self, service: &str) -> Arc<Semaphore> {
         let mut turns = lock(&self.service_turns);
         if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
