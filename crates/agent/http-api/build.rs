@@ -143,8 +143,9 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         let prelude = page_prelude(path, &export_name);
         let mut page = Bundle::new(ui, prelude, main.modules.clone());
         page.add_entry(&ui.join("src").join(path))?;
-        // Keep only the modules that this page adds to those of the main script. The last of them
-        // is the page's entry module, to which `page.last_exports` and `modules.at(-1)` refer.
+        // `page` is the bundle for a UI page that is loaded on demand. Keep only the modules that
+        // it adds to those of the main script. The last of them is the page's entry module, whose
+        // exports the script generated below passes on.
         let sources = page.modules.split_off(main.modules.len());
         let shares_module = scripts
             .iter()

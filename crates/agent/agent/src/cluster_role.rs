@@ -304,7 +304,8 @@ impl ClientPart {
         let changes = PoolChanges {
             members: pool.watch(),
             knows_pool: pool.knows_pool(),
-            // The names of the agents through which this agent joins the pool.
+            // The names of the agents that this agent's joins have reached. If its own cluster is
+            // gone, they show `follow_pool` which cluster it could switch to.
             found: pool.found(),
             datacenter: datacenter.clone(),
         };

@@ -32,7 +32,8 @@ pub async fn report(api: Arc<Api>) {
         tokio::time::sleep(period.max(period_for_pool)).await;
         let coordinate = match pool.handle() {
             Some(gossip) => gossip.coordinate().await,
-            // An agent without gossip measures nothing, so it stays at the origin.
+            // Without gossip, the agent measures no round-trip times to other nodes, so its network
+            // coordinate keeps the initial value.
             None => Some(Coordinate::default()),
         };
         let Some(coordinate) = coordinate else {

@@ -189,8 +189,8 @@ async fn forward_updates(
     token: CurrentToken,
     sender: &mpsc::Sender<Update>,
 ) {
-    // The proxy is not told the same error twice in a row, even if a subscription has succeeded in
-    // between.
+    // The last error from subscribing to the proxy's configuration. The proxy logs each error that
+    // it is sent, so an error is not sent again if it equals this one.
     let mut last_reported_error = None;
     let mut has_subscribed = false;
     let Some(mut sidecar_memory) = SidecarMemory::empty() else {
@@ -199,8 +199,8 @@ async fn forward_updates(
     loop {
         let request = ProxyRequest {
             caller: token(),
-            // The subscription calls this function periodically, and authorizes the proxy afresh if
-            // the sidecar's ACL token has changed.
+            // `token` is a function that returns the sidecar's current ACL token. The agent calls
+            // it periodically, and authorizes the proxy afresh if the token has changed.
             next_caller: Some(token.clone()),
             // After its first subscription, the proxy may be handling traffic.
             is_running: has_subscribed,
@@ -267,8 +267,9 @@ struct SidecarMemory {
     /// threads of its listeners. An update of only the intentions leaves routes and listeners in
     /// place, so their memory must stay reserved.
     routing_bytes: usize,
-    /// Set while the proxy is behind, because it has missed a plan that exceeded the memory budget.
-    /// It holds the bytes that the latest full plan needs.
+    /// Set while the proxy's configuration is outdated, because an update exceeded the memory
+    /// budget. It holds the bytes that the latest configuration needs. Once that many can be
+    /// reserved, the sidecar requests the configuration again.
     catch_up_bytes: Option<usize>,
 }
 
@@ -326,7 +327,8 @@ impl SidecarMemory {
         // Denying all callers helps only if the intentions take up memory.
         if !intentions_fit && intention_bytes > 0 {
             plan.deny_for_lack_of_memory();
-            // Give back the part of the reservation that was for the intentions.
+            // The intentions have been replaced by a denial of all callers, so their memory is not
+            // needed. `overdraw` sets the total of reserved bytes, so this releases that memory.
             _ = self.reservation.overdraw(self.routing_bytes);
         }
     }

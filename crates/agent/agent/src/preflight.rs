@@ -65,11 +65,12 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
     }
 }
 
-/// Fails if a change of `serve_consul_agents` has changed the default `gossip_label`, which would
-/// isolate the agent.
+/// Fails if `serve_consul_agents` has changed since the agent's last start, and the agent would be
+/// isolated as a result. That setting determines the default of `gossip_label`, and agents with
+/// different labels cannot talk to each other.
 fn check_gossip_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    // If this agent has replaced a Consul agent, `gossip_label` is empty by default, whatever the
-    // value of `serve_consul_agents`. So there is no change of the label to check for.
+    // `check_label` guards against a change in the default of `gossip_label`. If this agent has
+    // replaced a Consul agent, that default is always empty, so the check is not needed.
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }

@@ -411,7 +411,8 @@ impl Agent {
             tasks,
         )?;
 
-        // Create the API. `handle` gives the parts below access to it.
+        // Create the HTTP API. A configuration reload replaces the `Api`, so it is wrapped in an
+        // `ApiHandle`, which always gives access to the current one.
         let agent_tls = parts.security.tls.clone();
         let api = Api::new(
             ROUTES,

@@ -16,8 +16,8 @@ pub struct Threads {
     pub long_work: Runtime,
 }
 
-/// The minimum number of threads for long work, so that one expensive request cannot block all
-/// others on a machine with few cores.
+/// The minimum number of threads for slow work, such as filtering or compressing a long response.
+/// With fewer, one expensive request could block all others on a machine with few cores.
 const LONG_WORK_THREADS_MIN: usize = 4;
 
 impl Threads {

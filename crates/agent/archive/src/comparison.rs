@@ -181,8 +181,8 @@ impl Comparison {
                 (_, None) => Change::Deleted,
                 _ => Change::Changed,
             };
-            // A restore replaces ordinary data in any case, and an optional part, such as access
-            // control, only if `add` has seen a row of that part in the backup file.
+            // A restore always replaces the main data, such as KV keys and the catalog. It replaces
+            // an optional part, such as the ACLs, only if the backup file contains that part.
             let is_part_restored =
                 item.part == BackupPart::Data || saved_parts.contains(&item.part);
             Some(Difference {

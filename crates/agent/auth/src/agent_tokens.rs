@@ -161,8 +161,9 @@ impl AgentAccess {
         })
     }
 
-    /// Lets `edit` change the secrets from the configuration and those from the API, saves the
-    /// result, and publishes the tokens that follow from it.
+    /// Lets `edit` change the token secrets from the configuration and those set through the API,
+    /// and saves the latter. Then chooses the agent's tokens from the edited secrets, and notifies
+    /// the tasks that watch `self.tokens` if any token has changed.
     fn update_secrets(&self, edit: impl FnOnce(&mut Secrets, &mut Secrets)) -> io::Result<()> {
         let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
         // Edit a copy, so that nothing changes if the file cannot be written.

@@ -45,8 +45,9 @@ pub async fn run(
     let mut last_reported = None;
     let mut next_report_at = Instant::now();
     let mut parts_without_token = Vec::new();
-    // When the agent last looked for services, checks and other parts that lack a valid ACL token,
-    // and which tokens it had then. It looks again when that result is old or a token has changed.
+    // The agent reports to the leader which of its services, checks and token settings lack a valid
+    // ACL token. This holds the time at which it last computed that list, and its tokens at that
+    // time. It computes the list again when the list is old or a token has changed.
     let mut last_token_check = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();

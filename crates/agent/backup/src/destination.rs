@@ -130,8 +130,9 @@ fn create_incomplete_file(directory: &Path, prefix: &str) -> io::Result<tempfile
 /// Runs a command, and sends the archive through a pipe to its standard input. Fails unless the
 /// command reads the whole archive and succeeds.
 async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {
-    // The command sees the end of its input only after a complete archive. After an error, it is
-    // killed before the pipe is closed, so that it cannot accept a truncated archive.
+    // The operator's backup command reads the archive from this pipe, and takes the closing of the
+    // pipe for the end of the archive. So after an error, the command is killed before the pipe is
+    // closed. Otherwise it could accept a truncated archive.
     let (write_end, read_end) = pipe::pipe()?;
     // `write_end` is set to `None` only once the whole archive has been sent. That closes the pipe,
     // and later shows that sending was complete.

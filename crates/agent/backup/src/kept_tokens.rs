@@ -21,12 +21,14 @@ use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{TokenUse, at_risk, fingerprint, keep_needed};
 use tribune_state::{Caller, Index, query};
 
-/// The longest time that a restore waits for the agents to report their ACL tokens. It is longer
+/// The longest time that a restore waits for the agents to report which ACL tokens they use. The
+/// restore keeps the reported tokens, so that it does not lock those agents out. The time is longer
 /// than gossip takes to reach every agent of a large cluster.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The fixed time that a restore waits for the agents' token reports if the leader is too old to
-/// say whose are missing. It lets an agent that has only just connected send its report.
+/// A restore keeps the ACL tokens that agents report as in use. A leader that runs an older version
+/// of Tribune cannot say which agents have yet to report, so the restore waits for this fixed time
+/// instead. That lets an agent that has only just connected send its report.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
 /// Copies the current ACL tokens that agents and operators still need into `restored`, the ACL rows
@@ -81,7 +83,8 @@ pub(crate) async fn keep(
         )
         .await?;
         add_tokens_known_to_leader(cluster, caller, &mut usage.of_agents).await?;
-        // A new token may have been created and put to use during the wait for the agents' reports.
+        // The restore has just waited for the agents to report which ACL tokens they use. Read the
+        // tokens again, so that it can also keep one that was created and put to use meanwhile.
         current = read_tables(cluster, caller).await?;
         usage.copied = copied_ids(&current);
     }
@@ -117,8 +120,9 @@ async fn add_tokens_known_to_leader(
     Ok(())
 }
 
-/// Returns true if the restore would remove or weaken an ACL token that no agent has reported. Such
-/// a token could belong to an agent that did not answer.
+/// Returns true if the restore would remove or weaken an ACL token that is not known to be in use.
+/// The agents are asked which tokens they use, but an agent that did not answer could still depend
+/// on that token.
 fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
     // `at_risk` returns the tokens that the restore would remove or weaken, as fingerprints (hashes
     // of their secrets). Leave out the tokens in `usage.copied`, because replication brings them
@@ -215,8 +219,9 @@ async fn await_reports(
         else {
             return Ok(Unreported::Unknown);
         };
-        // Keep the tokens from earlier polls too. After an election, the new leader does not know
-        // the tokens of agents that have become unreachable.
+        // Collect the ACL tokens that agents have reported as in use, so that the restore keeps
+        // them. Add to the results of earlier iterations instead of replacing them, because a newly
+        // elected leader has no reports from agents that have become unreachable.
         reported.extend(reports.tokens);
         // After an election, the agents must report their tokens again to the new leader, so
         // restart the timeout. Do this only once, so that repeated elections cannot delay a restore

@@ -48,8 +48,8 @@ const OLDER_SERVER: &str = "a server runs an older version, which cannot restore
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
-    /// True if the archive contains ACL rows or the mesh's CA. The restore then first checks that
-    /// all servers run a version of Tribune that supports ACLs.
+    /// True if the archive contains ACL rows or the mesh's CA. Some older versions of Tribune
+    /// support neither, so the restore first checks that all servers support at least ACLs.
     needs_acl_support: bool,
     /// True if the archive contains rows that record the progress of replication between
     /// datacenters.
@@ -168,7 +168,9 @@ impl CheckedArchive {
     ) -> BoxFuture<'a, Result<RestoreReport, ClusterError>> {
         Box::pin(async move {
             let saved_at = Index(self.report.index);
-            // `keep` copies current tokens into `self.acl`, which is only in memory.
+            // Find out which of the cluster's ACL tokens a restore would keep. `keep` only adds
+            // them to `self.acl`, the archive's rows in memory, so this dry run changes no data in
+            // the cluster.
             self.report.tokens =
                 kept_tokens::keep(cluster, access, caller, &mut self.acl, saved_at).await?;
             Ok(self.report)
@@ -255,11 +257,12 @@ impl CheckedArchive {
     }
 }
 
-/// Sorts the rows of an archive while it is read, and notes what they require of the cluster. The
-/// fields without a comment become those of `CheckedArchive`.
+/// Sorts the rows of an archive into the order in which they are restored. It also notes which
+/// features, such as ACLs, the servers must support to read those rows.
 #[derive(Default)]
 struct RowSorter {
-    /// The encoded rows other than the ACL rows, in one temporary file for each `Row::rank`.
+    /// The encoded rows other than the ACL rows, in one temporary file for each `Row::rank`. Lower
+    /// ranks are restored first, so that a node, for example, exists before its services.
     files_by_rank: SortedMap<usize, BufWriter<SpooledTempFile>>,
     /// The number of rows in `files_by_rank`.
     non_acl_row_count: u64,

@@ -25,8 +25,9 @@ type Configs = watch::Receiver<Arc<RuntimeConfig>>;
 
 /// How often a server checks whether it leads, and whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the leader checks whether a backup is late. It is longer than `CHECK_INTERVAL`, so
-/// that a new leader can start the backup between two checks.
+/// How often the leader checks whether a backup is late. It warns if the backup is late twice in a
+/// row. The interval is longer than `CHECK_INTERVAL`, so that a new leader has time to start an
+/// overdue backup before it would warn.
 const LATE_CHECK_INTERVAL: Duration = CHECK_INTERVAL.saturating_mul(2);
 /// The longest time from a backup that failed to the next attempt.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -298,8 +298,8 @@ async fn await_due(certificate: &CertificateInfo) {
             .unwrap_or_default()
             .saturating_mul(1000)
     };
-    // The wait ends at the renewal time, or at once if the clock is before the start of the
-    // certificate.
+    // Wait until the renewal time. If the clock shows a time before the certificate becomes valid,
+    // the certificate is unusable, so the wait ends early and the caller renews it.
     sleep_during(to_ms(certificate.not_before_s)..to_ms(renew_at_s)).await;
 }
 

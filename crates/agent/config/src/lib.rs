@@ -198,7 +198,9 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;
 
-    // A key without effect deserves no warning if its value asks for nothing, as its default does.
+    // Collect the keys that are set but that Tribune does not implement, in order to warn about
+    // them. Skip a key whose value is empty, is the default or turns the feature off, because
+    // ignoring that value does no harm.
     let unused = settings
         .rows()
         .filter(|(row, value)| !row.used && row.asks_for_change(value))

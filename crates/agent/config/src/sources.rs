@@ -266,7 +266,8 @@ impl Sources<'_> {
     fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
         let is_sample = is_packaged_sample(file, file_settings);
         let setup_data_dir = file.with_file_name("data");
-        // The files of `tribune setup` can be recognised by two settings: they turn on
+        // The sample file gives way only to the files of `tribune setup`, so check whether those
+        // have been read. They can be recognised by two settings: they turn on
         // `paths_relative_to_file`, and set `data_dir` to the `data` directory next to them.
         let is_read_after_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);

@@ -231,7 +231,8 @@ pub fn provider(
     if has_only_cert_or_only_key {
         return Err(TlsSettingsError::NoCertificate(name));
     }
-    // `internal_rpc` is exempt here, because its rules depend on whether the agent is a server.
+    // `verify_incoming` needs a CA to check client certificates against. For `internal_rpc`, that
+    // applies only to servers, so `validation::certificates` checks it instead.
     let has_roots = listener.ca_file.is_some() || listener.ca_path.is_some();
     if listener.verify_incoming && !has_roots && name != "internal_rpc" {
         return Err(TlsSettingsError::NoRoots(name));

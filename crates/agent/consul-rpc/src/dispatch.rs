@@ -229,12 +229,14 @@ async fn run_blocking(
     arguments: &Bytes,
 ) -> Result<Reply, RpcError> {
     let mut serving = context.home.membership.lan.answers_consul_agents();
-    // An arm that does not return leads to the stale read after the `select!`.
+    // Run the blocking call. If Consul's agents should move to other servers in the meantime, stop
+    // waiting, and answer with the stale read after this `select!`.
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
             // This cluster has no leader, and Consul's servers may have taken over from it in a
-            // migration. Instead of returning the error, go on to the stale read below.
+            // migration. After a long wait, the Consul agent would pass this error on to its
+            // application instead of trying those servers. So answer with the stale read below.
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },

@@ -71,8 +71,9 @@ impl<'a> RouteRequest<'a> {
             query,
             body,
         };
-        // This server's own HTTP API receives the request. The `dc` parameter makes it forward the
-        // request to another datacenter.
+        // This RPC call is served by passing `request` to the server's own HTTP API, which
+        // implements the same operation. If the call is for another datacenter, add the `dc`
+        // parameter, so that the HTTP API forwards it there.
         if context.api.membership.is_remote {
             request.param("dc", &context.options.datacenter)
         } else {

@@ -19,8 +19,10 @@ use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, Token
 use crate::msgpack::RawBytes;
 use crate::{Reply, RpcError};
 
-/// The most exact-name rules that a token may have to be converted. Each of them becomes 257 prefix
-/// rules in the legacy form, which together take about 10 KiB.
+/// The most exact-name rules that a token may have to be converted to the ACL format of Consul
+/// before 1.4, which has only prefix rules. An exact rule becomes a prefix rule for its name, plus
+/// 256 rules that undo it for longer names, one for each possible next byte. These rules together
+/// take about 10 KiB.
 const EXACT_RULES_MAX: usize = 256;
 
 #[derive(Serialize)]
@@ -88,13 +90,16 @@ pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError
     })
 }
 
-/// Decides which access a token's ACL policies grant to each prefix in the legacy form.
+/// Decides which access each prefix gets when a token's ACL policies are converted to the format of
+/// Consul before 1.4, which has only prefix rules.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
-    /// Decides the access for a name that has an exact rule, such as `web`.
+    /// Evaluates both the exact and the prefix rules of the token. It is used for a name such as
+    /// `web` that has an exact rule, because `by_prefixes` would miss that rule.
     by_all_rules: Authorizer,
-    /// Decides the access for a prefix that is not the name in an exact rule. It uses only the
-    /// token's prefix rules, so that an exact rule for `web` does not affect `weba`.
+    /// Evaluates only the token's prefix rules. It decides the access for the names that start with
+    /// a given prefix. The token's exact rules are left out, because an exact rule for `web` must
+    /// not apply to a longer name such as `weba`.
     by_prefixes: Authorizer,
 }
 

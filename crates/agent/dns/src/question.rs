@@ -124,8 +124,8 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     let forms = [
         datacenter.to_owned(),
         format!("{datacenter}.dc"),
-        // `.dc` is valid only after a keyword such as `service`, which a name like `_web._tcp`
-        // lacks. So this form adds the keyword.
+        // A name like `_web._tcp` has no keyword such as `service`, but `DATACENTER.dc` is valid
+        // only after a keyword. So also try inserting `service` before the datacenter.
         format!("service.{datacenter}.dc"),
     ];
     let mut names = forms

@@ -194,7 +194,8 @@ impl RecordSet {
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
         let (seen_answers, seen_hosts) = seen.split_at_mut(self.answers.len());
         let mut drawn = Vec::with_capacity(answers_max);
-        // Drawing may reorder the cached instances. That is harmless, as each pick is random.
+        // `shuffler.draw` picks a random instance for the DNS answer, and may reorder the cached
+        // list in doing so. That is harmless, because later picks are random too.
         let mut undrawn = self.computed_from.instances.as_mut_slice();
         while drawn.len() < answers_max {
             let Some(&mut position) = shuffler.draw(&mut undrawn) else {
@@ -215,8 +216,9 @@ impl RecordSet {
         drawn
     }
 
-    /// Returns the encoded answer record that `drawn` refers to, along with at most
-    /// `additional_max` additional records for its host.
+    /// Returns the encoded answer record of `drawn`, a service instance that was picked at random
+    /// for a reply. Also returns at most `additional_max` additional records for the instance's
+    /// host.
     #[inline]
     fn part(&self, drawn: &Drawn, additional_max: usize) -> Option<ReplyPart<'_>> {
         let answer = self.answers.get(drawn.position)?;

@@ -42,13 +42,13 @@ const CONNECTIONS_MAX: usize = 512;
 /// Limits the requests that wait for the cluster at the same time. At the limit, the oldest request
 /// of the client that has the most is dropped without an answer.
 const WAITING_REQUESTS_MAX: usize = 512;
-/// The age at which a TCP connection or a waiting request may be dropped to make room for a new
-/// one. It is zero, so that the new one is not refused for lack of an old enough one.
+/// The minimum age at which a TCP connection or a waiting request may be dropped to make room for a
+/// newcomer. It is zero, so that room can always be made and newcomers are not refused.
 const NO_EVICTION_DELAY: Duration = Duration::ZERO;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a request may wait for optional data, which only adds the addresses of SRV targets to a
-/// usable answer. It is as long as a request to all datacenters waits for the slowest one.
+/// usable answer. The time is enough to connect to a distant datacenter.
 const OPTIONAL_ASK_TIME_MAX: Duration = ALL_WAIT_MAX;
 
 /// Answers DNS requests. All DNS listeners of an agent share its state and its limits.
@@ -228,7 +228,8 @@ impl Responder {
             // the same order of instances. With another order, the lookup could follow other CNAME
             // records, whose data has not been fetched.
             response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
-            // Take the fetched data back, so that the next round adds to it.
+            // `fetched` was moved into `source` for the lookup. Move it back, so that the next
+            // iteration of this loop can add to the data that has been fetched so far.
             fetched = source.fetched;
         }
         Some(response)

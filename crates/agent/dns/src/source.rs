@@ -25,7 +25,9 @@ pub struct Source {
     pub zones: Arc<CallerZones>,
     /// True if there is no known leader, so the data may be out of date.
     pub is_stale: bool,
-    /// Why queries about this datacenter must fail, or `None` if they can be answered.
+    /// Set if the agent's catalog data is too outdated to use, for example after a long time
+    /// without a leader. Queries about this datacenter then fail instead of getting wrong
+    /// addresses.
     pub outdated: Option<Outdated>,
     pub config: Arc<RuntimeConfig>,
     /// The serial number of the SOA record: the time in seconds since 1970.

@@ -53,8 +53,9 @@ struct DesiredFiles {
 
 /// Why the desired files could not be computed.
 struct Failure {
-    /// The version of the KV keys that the sync status shows as failed, if a retry cannot fix the
-    /// error. It is `None` for a temporary error, such as an unreachable agent.
+    /// Identifies the KV values, mainly by their index, from which the files could not be computed.
+    /// The sync status shows them as failed. It is `None` for a temporary error, such as an
+    /// unreachable agent, because a retry may still succeed with the same values.
     failed_version: Option<KeysVersion>,
     error: UpdateError,
 }
@@ -97,8 +98,8 @@ impl Block {
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // This `sync` block has no KV prefix, so the details cannot contain KV values. They are
-            // logged, because `tribune kv applied` does not show them for such a block.
+            // This `sync` block has no KV prefix, so the error's output cannot reveal KV values.
+            // Log the whole error, because `tribune kv applied` does not show it for such a block.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
@@ -259,8 +260,10 @@ impl Block {
             let settings = self.settings.clone();
             let desired = desired.clone();
             let owes_reload = self.updater.owes_reload();
-            // The updater asks for `Check` and `Rename` only after `Stage` has found changes. The
-            // patterns for them without staged files only make the match complete.
+            // `Stage` prepares the new files, `Check` runs the user's check command on them, and
+            // `Rename` moves them into place. `Stage` comes first, so `staged` is never `None` for
+            // the other two steps. The first arm covers that case only to make the match
+            // exhaustive.
             let result = match (step, staged.clone()) {
                 (Step::Stage, _) | (Step::Check | Step::Rename, None) => {
                     let staging = blocking(move || Staged::new(&settings, &desired, owes_reload));

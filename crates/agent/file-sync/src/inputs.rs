@@ -63,8 +63,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Returns the record that the node saves of the KV keys that it holds in files: their names,
-    /// and the cluster and index at which they were read.
+    /// Returns the names of these KV keys, and the cluster and index at which they were read. The
+    /// node saves this record, so that a later update knows which files it may delete.
     pub fn held(&self) -> HeldKeys {
         let names = self.values.keys().cloned().collect();
         let origin = self.origin.clone();
@@ -284,7 +284,9 @@ impl Reader {
                 Ok((wait_params, data)) => (Ok(wait_params), Ok(data)),
                 Err(error) => (Err(error.clone()), Err(error)),
             };
-            // The wait parameters contain the data's index, so they differ if the data has changed.
+            // `latest` holds either an error or the URL parameters for the next blocking query,
+            // such as `&index=42`. They contain the data's index, so they differ if the data has
+            // changed.
             let has_changed = self.last.as_ref() != Some(&latest);
             if has_changed {
                 self.last = Some(latest);
@@ -388,8 +390,9 @@ impl Reader {
     }
 }
 
-/// Returns the URL parameters that make a blocking query end if the agent is moved to a different
-/// cluster than the one that supplied the keys.
+/// Returns the URL parameters that tell the agent which cluster the last read of the KV keys came
+/// from. If the agent has switched to another cluster, it then ends the blocking query, because the
+/// index of the last read means nothing there.
 fn origin_params(origin: Option<&KeysOrigin>) -> String {
     match origin.map(|origin| origin.cluster.as_str()) {
         None => String::new(),

@@ -209,8 +209,9 @@ impl FrontDoor {
         let new = ready.scope.settings.clone();
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.edge_config);
-        // Always store the new scope, but wake the task that follows the catalog only if it must
-        // read other instances.
+        // `scope` says which datacenter and service tags the routes are taken from. Always store
+        // the new value, but wake the task that follows the catalog only if the new value selects
+        // different service instances than the old one.
         self.scope.send_if_modified(|scope| {
             let needs_reread = !scope.selects_same_instances(&ready.scope);
             *scope = ready.scope;
@@ -221,7 +222,7 @@ impl FrontDoor {
         let has_acme_block = new.tls.acme.is_some();
         let is_tls_unchanged = old.tls == new.tls
             && old.listeners == new.listeners
-            // The files that the `acme` settings name may have changed since they were read.
+            // The ACME client also needs a restart if one of its files has changed on disk.
             && self.acme.is_current(has_acme_block);
         // `start_certificate_work` restarts the certificate tasks, and also the task that reports
         // broken routes. If only the routes have changed, none of these tasks needs a restart,

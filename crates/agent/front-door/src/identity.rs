@@ -31,7 +31,7 @@ struct FetchState {
     /// True once the data (the mesh certificate or the CA roots) has been fetched successfully at
     /// least once.
     has_succeeded: bool,
-    /// The error of the last attempt, if it failed.
+    /// The error of the last request for the mesh certificate or the CA roots, if it failed.
     error: Option<String>,
     /// If the agent answered the last request for the certificate or the CA roots with status 403,
     /// the reason for that.

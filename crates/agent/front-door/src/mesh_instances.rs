@@ -94,8 +94,9 @@ impl Backend<'_> {
 }
 
 impl InstanceSink for EndpointSink<'_> {
-    /// Returns the nodes whose sidecars have vanished. The caller looks them up in the catalog, and
-    /// passes those that have left the cluster to `set_rows`.
+    /// Returns the nodes whose sidecars were in use, but are missing from `rows`, the new query
+    /// result. The caller passes those that have left the cluster to `set_rows`. Their agents may
+    /// only be restarting, so the load balancer may keep using their sidecars for a while.
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         self.backend.balancer.missing_nodes(rows)
     }

@@ -144,8 +144,9 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self) {
         self.progress.problem.send_replace(None);
-        // Pretend that the catalog is now empty. Give changed ACL permissions as the cause, because
-        // otherwise the routes of vanished nodes would be kept for a while.
+        // Remove the routes by applying an empty snapshot of the catalog. Normally, routes outlive
+        // a vanished node for a while, in case its agent is only restarting. Giving changed ACL
+        // permissions as the cause avoids that delay.
         let empty_snapshot = Update {
             reset: Some(ResetCause::Permissions),
             ..Update::default()

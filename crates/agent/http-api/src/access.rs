@@ -251,8 +251,9 @@ pub async fn with_txn_reason(
     let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    // The local ACL check gets empty catalog tables, so it may deny operations that the server
-    // allowed. Use only a denial that matches one of the errors from the server.
+    // The server's errors are only text, so repeat the ACL check here to learn which permission is
+    // missing. This check runs without the catalog, and may deny operations that the server
+    // allowed. So report a denial only if it matches one of the server's errors.
     let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
         .into_iter()
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));

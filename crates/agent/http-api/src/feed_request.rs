@@ -242,7 +242,9 @@ fn start(text: &str) -> Option<Start> {
     }
 }
 
-/// Parses an event id of the form `INDEX[.PLACE][-ORIGIN[-PERMISSIONS]]`.
+/// Parses an event id of the form `INDEX[.PLACE][-ORIGIN[-PERMISSIONS]]`. `PLACE` is the position
+/// among the changes of the write at `INDEX`. `ORIGIN` identifies the cluster and the stretch of
+/// its log, and `PERMISSIONS` is a hash of the reader's ACL rules.
 fn parse_position(text: &str) -> Option<Position> {
     let mut parts = text.splitn(3, '-');
     let mut index_and_place = parts.next()?.splitn(2, '.');

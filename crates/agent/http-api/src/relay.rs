@@ -129,8 +129,9 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
     }
 }
 
-/// Fetches the requests for this node from the leader, carries them out, and leaves each answer
-/// with the leader.
+/// Carries out the requests that other agents have sent to this node, such as "start maintenance".
+/// Agents have no port for calling each other, so this fetches the requests from the leader, and
+/// leaves each answer there for the sender to collect.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
@@ -246,7 +247,8 @@ fn maintenance_token(api: &Api, id: &str) -> Caller {
     if id == WHOLE_NODE {
         api.security.access.agent_token()
     } else {
-        // This makes the agent use the token with which the instance was registered.
+        // `Anonymous` means that the maintenance check has no token of its own. The agent then
+        // writes the check to the catalog with the token of its service instance.
         Caller::Anonymous
     }
 }

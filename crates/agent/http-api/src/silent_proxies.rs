@@ -213,8 +213,8 @@ impl Announcements {
         }
     }
 
-    /// Returns whether one proxy reports its traffic, or `None` if the proxy's agent has not
-    /// published that information through gossip.
+    /// Returns whether a mesh proxy sends traffic statistics to its agent, or `None` if that agent
+    /// has not published this information through gossip.
     fn reporting_of(&self, proxy: &Instance) -> Option<Reporting> {
         let (node_id, silent) = self.0.get(&proxy.node.node.as_str().to_lowercase())?;
         if silent.contains(node_id, proxy.service.id.as_str()) {

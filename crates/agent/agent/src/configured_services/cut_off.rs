@@ -35,7 +35,8 @@ const JITTER_MAX: Duration = Duration::from_secs(120);
 /// gossip traffic.
 const TAGGED_MEMBERS_MAX: usize = 20;
 
-/// Keeps a client agent's `CUT_OFF` gossip tag up to date. Returns at once on a server.
+/// Sets the gossip tag `CUT_OFF` while this client agent cannot reach any server that gossip
+/// reports as alive, and removes the tag afterwards. Returns at once on a server.
 pub async fn announce(api: Arc<Api>) {
     let pool = &api.membership.lan;
     let node = &api.config.node;

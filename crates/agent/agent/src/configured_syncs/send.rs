@@ -10,8 +10,9 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
 use tribune_http_api::api::reports::Reports;
 
-/// How often the agent checks for a new leader, and for changes in which of its clients watch KV
-/// keys. Either change makes it send its status report to the leader again.
+/// How often the agent checks whether it must send its report to the leader again. The report lists
+/// the KV keys that this node syncs to files or that its clients watch, so that operators can see
+/// who uses a key. It is sent again if the leader or the watching clients have changed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sends this node's status report to the leader, whenever the report changes and periodically. The

@@ -19,8 +19,8 @@ pub(super) struct PreparedFrontDoor {
 }
 
 impl PreparedFrontDoor {
-    /// Reads the files that `config` names. On a reload, `earlier` is the running front door, whose
-    /// certificate for the service mesh the new settings can reuse.
+    /// Reads the files that the load balancer's `config` names. On a reload, `earlier` is the load
+    /// balancer that is already running, whose service mesh certificate the new settings can reuse.
     pub async fn new(
         config: &FrontDoorConfig,
         location: &Location,

@@ -154,8 +154,8 @@ pub(super) struct Description<'a> {
     /// The `listen` setting as the user wrote it, such as `:8080`. This is `None` for a balancer
     /// with a route table, whose configuration holds a list of parsed addresses instead.
     pub written_address: Option<&'a str>,
-    /// True if the load balancer looks requests up in a route table. The agent uses this as a sort
-    /// key when its HTTP API lists the balancers.
+    /// True if the load balancer looks requests up in a route table. The HTTP API lists these
+    /// balancers after those without a route table.
     pub has_route_table: bool,
 }
 

@@ -148,8 +148,9 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
         };
         let verifies = !settings.instance_skip_verify;
         let (mut config, read_error) = Credentials::load(&files)?.client_config(verifies);
-        // `client_config` returns TLS settings together with a read error. A load balancer treats
-        // that error as fatal.
+        // If the system's root certificates cannot be read, `client_config` still returns TLS
+        // settings, but they trust no server. The load balancer could not connect to any instance
+        // with them, so fail instead.
         if let Some(error) = read_error {
             return Err(error.into());
         }

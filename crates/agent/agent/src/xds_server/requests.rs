@@ -36,7 +36,9 @@ pub(super) struct Requests {
     /// The memory of the xDS session, as of the last call of `count_session`.
     session_bytes: usize,
     memory: Reservation,
-    /// This stream's share of [`OPENING_BYTES_MAX`], or `None` once its first request is complete.
+    /// One permit for each byte that this stream has received, or `None` once its first request is
+    /// complete. All streams share [`OPENING_BYTES_MAX`] permits, which limits the memory that
+    /// clients can occupy before their token has been checked.
     opening_permits: Option<OwnedSemaphorePermit>,
 }
 

@@ -53,8 +53,8 @@ type Call = (hyper::Request<RecvStream>, SendResponse<Bytes>);
 /// The limits and metrics that all xDS streams of an agent share.
 pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
-    /// Limits the number of open streams to `STREAMS_MAX`. A stream takes its permit only after
-    /// its token has been checked. Until then, `opening_bytes` limits it.
+    /// Limits the number of open streams to `STREAMS_MAX`. A stream takes its permit only after its
+    /// client's ACL token has been checked.
     stream_slots: Semaphore,
     /// Limits the memory that clients can occupy before their token has been checked. Until its
     /// first request is complete, a stream holds one permit for each byte that it has received.
@@ -108,7 +108,7 @@ impl Streams {
                 stream.run(sender.insert(body_sender)).await
             }
             .await;
-            // Each failure is logged as a refusal, even that of a stream which had been accepted.
+            // Log why the stream has failed, unless the agent is shutting down.
             let has_failed =
                 status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled();
             if has_failed {
@@ -163,7 +163,9 @@ impl Streams {
         let program = node.program.clone();
         let proxy_request = ProxyRequest {
             caller: caller.clone(),
-            // Lets the subscription notice when the agent's default token is replaced.
+            // If the proxy uses the agent's default ACL token, the agent calls this function
+            // regularly to notice when that token is replaced. The proxy can then be made to
+            // reconnect with the new token.
             next_caller: uses_default.then(|| proxy::default_token(&api)),
             // A proxy that resumes an earlier stream is already serving traffic, so the agent may
             // let it reconnect even if it has been deregistered in the meantime.
@@ -183,8 +185,9 @@ impl Streams {
         requests.count_session(&session)?;
 
         let start = Subject::start(api.clone(), proxy_request, node, self.service_slots.clone());
-        // `during` buffers the client's further requests while `start` runs, and the `?` is for
-        // that buffering. A failed start is returned only after the audit log has recorded it.
+        // `during` buffers the client's further requests while `start` runs, and `?` returns only
+        // an error from that buffering. An error from `start` stays in `start_result`, so that the
+        // audit log can record it first.
         let start_result = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -240,8 +243,9 @@ struct Stream<'a> {
     /// Otherwise the proxy might fail to reconnect, and miss changes of intentions. Any other
     /// client's stream ends at once.
     token_replacement: Task,
-    /// True while a mesh proxy waits for the new default token to be checked. `token_replacement`
-    /// has then completed, and must not be polled again.
+    /// True if the agent's default ACL token, which this mesh proxy uses, has been replaced. The
+    /// stream stays open until the agent has confirmed that the proxy can reconnect with the new
+    /// token. Meanwhile, the finished future `token_replacement` must not be polled again.
     awaits_token_check: bool,
     /// If the xDS client has rejected a configuration, the time at which the agent sends it again.
     resend_at: Option<Instant>,

@@ -50,7 +50,8 @@ pub(super) struct Subject {
     caller: Caller,
     /// The id that the client gives itself. For a mesh proxy, it is the id of its registration.
     id: String,
-    /// `None` if the xDS client is a mesh proxy.
+    /// The state of an xDS client that connects to services without a sidecar, such as a gRPC
+    /// program. It is `None` if the client is a mesh proxy.
     direct: Option<Direct>,
     /// Keyed by the name of the service. A mesh proxy has a single subscription, keyed by its id.
     subscriptions: SortedMap<String, Subscription>,
@@ -240,8 +241,8 @@ impl Subject {
         }
 
         let clusters = direct.wanted_clusters(session, &self.subscriptions);
-        // For a direct client, each xDS resource is named after its service, so the requested
-        // resource names are service names.
+        // This client is not a mesh proxy, and asks for individual services. Each xDS resource that
+        // it requests is named after its service, so the resource names are service names.
         let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 

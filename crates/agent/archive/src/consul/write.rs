@@ -49,8 +49,10 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// Up to this number of KV keys get one tombstone each. After that, the export writes only one per
-/// directory, such as `a/b/`, because Consul takes about as long to restore a tombstone as a key.
+/// An export to Consul adds artificial tombstones for existing KV keys, so that the index of a key
+/// listing does not go backwards after the restore. Up to this number of keys get one each. Further
+/// keys get only one per directory, such as `a/b/`, because Consul takes about as long to restore a
+/// tombstone as a key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence

@@ -119,8 +119,10 @@ impl Claims {
             return false;
         }
         let filled = self.with_absent_as_empty(method);
-        // A path of length 1, as in `team in value`, tests whether a claim exists. That test must
-        // see the original claims, because in `filled` every mapped claim exists.
+        // `filled` is a copy of the user's claims in which missing claims have been added with
+        // empty values. That suits a selector that compares a value, such as `value.team != ""`.
+        // But `team in value` tests whether the claim exists, so it must see the original claims.
+        // Such a test is recognised by its field path, `value`, which has only one segment.
         filter.matches_by_depth(
             |path_length| {
                 let tests_whole_map = path_length == 1;
@@ -212,7 +214,10 @@ impl Claims {
     }
 }
 
-/// Returns the paths of the mapped claims that a JWT lacks, although the user may have them.
+/// Returns the claims that the auth method uses, but whose values for this user are unknown. A
+/// claim that the JWT lacks is unknown if `has_all_claims` is false, or if the JWT says that the
+/// claim must be fetched separately. Each claim is named as in a binding rule, for example
+/// `["list", "groups"]` for `list.groups`.
 fn unknown_claims(
     config: &MethodConfig,
     jwt_claims: &Value,

@@ -101,8 +101,8 @@ impl Authenticator for Logins {
             let identity = match (method.details.kind.as_str(), step) {
                 ("jwt", LoginStep::Bearer(token)) => {
                     let claims = jwt::verify(&self.providers, &method, &token).await;
-                    // The JWT is the only source of claims: unlike with OIDC, there is no further
-                    // request that could fail.
+                    // The JWT is the only source of claims here. An OIDC login, in contrast, can
+                    // lack some claims because its request to the userinfo endpoint has failed.
                     let has_all_claims = true;
                     claims
                         .and_then(|claims| Claims::mapped(&method, &claims, has_all_claims))

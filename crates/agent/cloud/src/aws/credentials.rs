@@ -211,7 +211,7 @@ impl Sources<'_> {
             match self.settings.files.section(name) {
                 Some(source) => profile = source,
                 // `source_profile = default` is valid even if the AWS files have no `default`
-                // section. That profile then supplies no access keys.
+                // section. The access keys then come from the metadata service.
                 None if name == "default" => break BaseKeys::AskMetadataService,
                 None => return Err(SettingsError::NoProfile(name.to_owned()).into()),
             }

@@ -75,7 +75,9 @@ pub(crate) async fn discover(
         },
     };
     match list(join, &settings, &machine_region, keys).await {
-        // The error from the configured region tells the operator more than an empty list.
+        // The search in the configured region has failed, and the fallback search in this machine's
+        // region has found no agents. Return the error, which is more useful to the operator than
+        // an empty result.
         Ok(found) if found.is_empty() && configured_result.is_err() => configured_result,
         Ok(found) if found.is_empty() => {
             log.set_location(format!("{region} and {machine_region}"));

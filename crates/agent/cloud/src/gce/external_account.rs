@@ -19,7 +19,8 @@ use crate::settings::read_file;
 pub(super) struct TokenSource {
     /// The path of a file that contains the token. It takes precedence over `url`.
     file: Option<String>,
-    /// A URL that responds with the token, if the request has the given `headers`.
+    /// A URL from which the external identity provider's token is fetched, with the given
+    /// `headers`.
     url: Option<String>,
     headers: BTreeMap<String, String>,
     format: TokenFormat,

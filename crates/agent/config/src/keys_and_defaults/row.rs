@@ -132,8 +132,9 @@ impl Row {
             self.key.starts_with("ports.") && number.is_some_and(|port| port < 0.0);
         let is_empty = match value {
             Json::Null => true,
-            // `false` counts as an empty value only if the key has no default. If the default is
-            // `true`, then `false` asks for a change, and deserves a warning.
+            // The agent warns if a key that it does not implement has a non-empty value. `false`
+            // counts as empty only if the key has no default. If the default is `true`, then
+            // `false` asks for a change that the agent will not make.
             Json::Bool(is_on) => !is_on && self.default.is_empty(),
             Json::String(text) => text.is_empty(),
             Json::Array(items) => items.is_empty(),
@@ -164,8 +165,8 @@ impl Row {
         Row { used: true, ..self }
     }
 
-    /// Marks a key as having an effect, because its value is stored in a struct field. The `keys!`
-    /// macro calls this for each row that names a field.
+    /// Marks this configuration key as implemented, so that the agent does not warn that it has no
+    /// effect. The `keys!` macro calls this for each key whose value is stored in a struct field.
     pub(super) const fn field(self, _name: &str) -> Row {
         self.used()
     }

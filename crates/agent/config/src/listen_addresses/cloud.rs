@@ -280,8 +280,9 @@ impl CloudJoin {
         }
     }
 
-    /// Describes the keys that the provider needs to select instances, unless the entry has them.
-    /// An Azure entry that selects both by tag and by scale set gets the description too.
+    /// If the entry does not say properly which instances to select, returns a description of the
+    /// keys that it needs, for an error message. An Azure entry must select either by tag or by
+    /// scale set, so it is also wrong if it does both.
     fn missing_keys(&self) -> Option<&'static str> {
         let (is_complete, needed) = match self.provider {
             // A missing `tag_value` only causes a warning, and finds the tags with an empty value.

@@ -190,7 +190,8 @@ struct Reader<'a> {
     findings: &'a mut Findings,
     /// Whether the agent is starting, as opposed to reloading or validating its configuration.
     is_start: bool,
-    /// True if a template has found no address, and that was only a warning.
+    /// True if a template in an address setting has matched none of this machine's addresses. This
+    /// is set only during a reload or a validation, because at startup such a template is an error.
     has_empty_template: bool,
 }
 

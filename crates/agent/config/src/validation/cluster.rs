@@ -78,8 +78,8 @@ fn check_bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findin
     let dev = settings.is_dev();
     // A value of the wrong type has already been reported, and must not cause further errors.
     let is_client = !role.server && !settings.has_wrong_type("server");
-    // `bootstrap_expect = 1` means the same as `bootstrap`, so both dev mode and `bootstrap` allow
-    // it, although their messages say `> 0`.
+    // `bootstrap_expect = 1` means the same as `bootstrap = true`. So only a value above 1
+    // conflicts with dev mode or with `bootstrap`.
     if expect > 1 && dev {
         findings.rule("'bootstrap_expect > 0' not allowed in dev mode");
     } else if expect > 0 && is_client {

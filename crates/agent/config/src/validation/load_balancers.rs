@@ -100,8 +100,9 @@ fn parse_basic_settings(
     mut settings: Json,
     routes_may_use_tls: bool,
 ) -> Result<LoadBalancer, BalancerError> {
-    // `LoadBalancer::parse` accepts `instance_ca_file` and related keys only with `instance_tls`.
-    // If only individual routes use TLS, turn `instance_tls` on for parsing and off afterwards.
+    // Routes that connect to instances over TLS use the balancer's `instance_ca_file` and related
+    // keys. But `LoadBalancer::parse` accepts those keys only if `instance_tls` is on for the whole
+    // balancer. So if it is off, turn it on just for parsing.
     let is_tls_off = matches!(settings.get("instance_tls"), None | Some(Json::Bool(false)));
     let only_routes_have_tls = routes_may_use_tls && is_tls_off;
     if only_routes_have_tls && let Some(keys) = settings.as_object_mut() {

@@ -165,7 +165,8 @@ fn warn_of_unset_switches(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Refuses the keys that are turned on although the table of keys marks them as refused.
+/// Reports an error for each security setting that is turned on but that Tribune does not
+/// implement. Ignoring the setting would leave the agent less protected than the operator expects.
 fn refuse_guarded_keys(settings: &Settings, findings: &mut Findings) {
     for (row, value) in settings.rows() {
         if let Guard::Refused(advice) = row.guard

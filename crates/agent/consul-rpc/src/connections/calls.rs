@@ -329,8 +329,9 @@ async fn write_with_credit(
     while !bytes.is_empty() {
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut permits_for_first_poll = Some(credit.acquire_many(count).await.map_err(invalid)?);
-        // Try to write while holding the permits from `credit`, one for each byte. If the stream
-        // has no room, give the permits back before waiting, so that other streams can use them.
+        // The semaphore `credit` limits how many bytes all streams of the connection may queue for
+        // sending. Try to write while holding one permit for each byte. If this stream has no room,
+        // give the permits back before waiting, so that other streams can use them.
         let attempt = poll_fn(|context| {
             // An earlier poll found the stream's flow-control window full, and gave the permits
             // back to `credit`. Writing needs permits, so report 0 bytes written. The enclosing

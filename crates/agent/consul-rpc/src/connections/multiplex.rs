@@ -40,8 +40,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let connection = Arc::new(Connection::new(port, peer, send_credit));
     // Nothing is ever sent on this channel. Dropping the sender tells `carry_frames` to close.
     let (keep_open, closing) = oneshot::channel();
-    // Frames are handled in their own task, so that each frame does not also poll the rare events
-    // of the `select!` below.
+    // Handle yamux's frames in a task of their own. Otherwise each frame would wake this task,
+    // which would needlessly poll the timeout and the shutdown signal in the `select!` below.
     let frames = tokio::spawn(boxed(carry_frames(connection.clone(), socket, closing)));
     let mut frames = AbortOnDropHandle::new(frames);
     tokio::select! {
@@ -129,8 +129,9 @@ fn yamux_settings() -> yamux::Config {
     // When yamux reaches its stream limit, it closes the whole connection. Its limit is therefore
     // higher than Tribune's own, which refuses only the new stream.
     let streams_max = 2 * ADDRESS_STREAMS_MAX;
-    // yamux lets a stream's receive window grow only into what is left of the connection's window,
-    // after the initial window of each possible stream. Leave nothing, because requests are short.
+    // yamux grows a stream's receive window only if the connection's window is larger than the
+    // initial windows of all possible streams together. RPC requests are short and need no larger
+    // windows, so make the connection's window exactly that sum.
     let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
     let mut settings = yamux::Config::default();
     settings

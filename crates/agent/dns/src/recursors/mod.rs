@@ -110,8 +110,9 @@ impl Forwarder {
             limits,
             alias,
         } = forward;
-        // `slot.ended` is cancelled at once if no slot is available, or later if a newer question
-        // takes the slot. In both cases, the client gets a failure response.
+        // Each forwarded question occupies one of `FORWARDS_MAX` slots. If all are taken, either
+        // this question is refused, or it evicts an older one. `slot.ended` is cancelled for the
+        // question that loses, and its client gets a failure response.
         let slot = self.slots.take(client, CancellationToken::new());
         let answer = slot
             .ended

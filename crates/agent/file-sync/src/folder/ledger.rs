@@ -64,7 +64,9 @@ impl Ledger {
             prefix: prefix.to_owned(),
             ..stored.unwrap_or_default()
         };
-        // The ledger of a directory keeps the key names on lines of their own, outside the JSON.
+        // `text` is the hidden file that records which keys were synced. If the keys are synced to
+        // one file each, rather than through a template, it has the quoted KV prefix on its first
+        // line. The key names follow, one per line.
         if !is_template && let Some((quoted_prefix, names)) = text.split_once('\n') {
             if quoted_prefix != format!("{prefix:?}") {
                 return Err(other_prefix_error(folder, &name, quoted_prefix));
@@ -168,8 +170,9 @@ fn files_to_remember<'a>(
     changes: &'a Changes,
 ) -> Vec<&'a String> {
     let mut names: Vec<&String> = changes.deleted.iter().collect();
-    // Another program may delete any synced file. Without a configured file mode, a private file
-    // could then be recreated readable by everyone. So record the permissions of all synced files.
+    // If another program deletes a synced file, a later update creates it again. Without a
+    // configured file mode, a private file could then become readable by everyone. So return all
+    // synced files, for the caller to save their permissions.
     if folder.permissions.mode.is_none() {
         names.extend(changes.written.keys());
         // The keys that a template reads have no files of their own.

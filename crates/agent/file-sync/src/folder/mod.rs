@@ -142,8 +142,9 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// Returns `name` or one of its parents, if that path replaces another spelling of itself. For
-    /// example, if the keys under `DB/` are renamed to `db/`, this returns `db` for `db/host`.
+    /// Returns `name` or one of its parents, if that path replaces an existing path that differs
+    /// only in case or Unicode normalisation. For example, if the keys under `DB/` are renamed to
+    /// `db/`, this returns `db` for `db/host`.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }

@@ -30,7 +30,9 @@ const ROOT: &str = "";
 /// rename and after the last. In between it is named `INTENT`, so that a process that starts after
 /// a crash knows that it must roll back.
 const PLAN: &str = "plan";
-/// The file name of the list of moves, while old and new files may be mixed.
+/// The file that lists the renames of an update has this name while those renames are being made,
+/// and is named `PLAN` before and afterwards. Finding this name after a crash means that the update
+/// must be rolled back.
 const INTENT: &str = "intent";
 
 /// What an update does to one path in the synced directory. Each action is carried out by renaming,
@@ -139,8 +141,10 @@ impl<'a> Moves<'a> {
 
         // Also remove the copy of the new files that was made for the user's check command.
         folder.drop_copy();
-        // Go in reverse order, so that the hidden directory of the root is removed last. It holds
-        // the list of moves, which the next process needs if this cleanup is interrupted.
+        // Remove the update's hidden directories in reverse order, so that the one at the top of
+        // the synced directory goes last. It holds the list of the update's renames. If this
+        // cleanup is interrupted, the next cleanup needs that list to find the remaining hidden
+        // directories.
         for (affected, hidden) in moves.directories().iter().rev() {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(affected, &error))?;
@@ -236,8 +240,9 @@ impl<'a> Moves<'a> {
         syncs_each: bool,
     ) -> io::Result<()> {
         let written = self.folder.write_new(staged, file, content)?;
-        // Unless each file is synced, the whole file system is synced later. On some operating
-        // systems (`NEEDS_WRITE_OUT`), that covers only files that were flushed with `write_out`.
+        // A small update syncs each file to disk (`syncs_each`). A large one syncs the whole file
+        // system once, later. On some operating systems (`NEEDS_WRITE_OUT`), that covers only files
+        // that `write_out` has already sent to the drive's cache.
         let is_left_to_later_sync = !syncs_each && !NEEDS_WRITE_OUT;
         if is_left_to_later_sync {
             return Ok(());
@@ -274,8 +279,9 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Makes move `number`, which either puts a new file in place or moves a deleted file away. If
-    /// `is_back` is true, undoes the move instead, provided that it has taken place.
+    /// Carries out the rename at position `number` in `self.all`. It either puts a new file in
+    /// place, or removes an old file by moving it to a hidden directory. If `is_back` is true,
+    /// undoes the rename instead, provided that it has taken place.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
@@ -414,7 +420,8 @@ fn actions_to_write<'a>(
     changes: &Changes,
     file: &'a str,
 ) -> Result<(&'a str, &'static [Action]), FolderError> {
-    // This path replaces an old spelling of itself, which is deleted separately.
+    // `path` replaces an existing path that differs only in case or Unicode normalisation, as `db`
+    // may replace `DB`. The old path is deleted separately, so `path` only has to be added.
     if let Some(path) = changes.respelled_path(file) {
         return Ok((path, [Action::Add].as_slice()));
     }

@@ -88,8 +88,9 @@ pub(super) struct Removals {
 
 /// What a path resolves to on the disk.
 enum Found {
-    /// The path either exists under the requested name, or does not exist at all. Holds the path in
-    /// the form in which the file system stores it.
+    /// The path does not lead to a file that was created under another name, as `db` may lead to
+    /// `DB` on a file system that ignores case. Holds the path as it is stored on disk, or as it
+    /// was requested if it does not exist.
     OwnOrAbsent(String),
     /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
     /// path of that entry.
@@ -155,8 +156,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                // Keep the file of a wanted key. If the file system normalises Unicode, a deleted
-                // key may have had the same file name.
+                // This KV key still exists, so the file that it is synced to must not be deleted.
+                // That file can be in `deleted` if the file system normalises Unicode, because a
+                // deleted key may then have had the same file name.
                 (_, Found::OwnOrAbsent(on_disk)) => {
                     deleted.remove(&on_disk);
                 }
@@ -220,8 +222,9 @@ impl<'a, N: Names> Spellings<'a, N> {
                 self.disk.touch(&join(&with_all_names, segment))?;
                 continue;
             }
-            // This name clashes with an earlier one. To find out which, create it alone in an empty
-            // directory, and look up each of the other names there. Only a match is an error.
+            // The file system treats this name as equal to one that was created earlier in this
+            // loop. The error must name both keys. To find the other key, create this name alone in
+            // an empty directory, and look up each of the other names there.
             let test_directory = self.create_alone(segment)?;
             for (other_path, other_key) in keys {
                 if other_path != path
@@ -397,8 +400,9 @@ pub(super) fn check_case<'n>(
             if other == path {
                 continue;
             }
-            // Test each directory only once. One that ignores case ends this function, so the
-            // directories that were tested earlier all tell the two names apart.
+            // `path` and `other` differ only in case, so they would be the same file if their
+            // directory ignores case. Test each directory only once: if an earlier test had found
+            // that it ignores case, this function would already have returned.
             let is_untested = tested_directories.insert(directory);
             if is_untested && is_case_blind(directory) {
                 let other = match other_key {

@@ -190,8 +190,9 @@ impl Collector {
         Ok(Some(std::mem::take(&mut self.update)))
     }
 
-    /// Applies one event of the feed. Returns true if no catalog write or snapshot is left half
-    /// received, and false if that is not known or more events of one must follow.
+    /// Applies one event of the feed. A catalog write or a snapshot can span several events.
+    /// Returns true if this event shows that the events so far contain only whole writes and
+    /// snapshots, so that the pending changes can be used.
     fn apply(&mut self, event: &RawEvent, settings: &Settings) -> Result<bool, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
@@ -223,8 +224,9 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 self.is_cut_off = !known_leader || last_contact > LAST_CONTACT_MS_MAX;
-                // A `bookmark` event can arrive between two rows of one catalog write. Pending
-                // changes may thus be only half of a write, and must be held back.
+                // A `bookmark` event only reports the agent's contact with the leader, and can
+                // arrive between two rows of one catalog write. If `self.update` has changes, they
+                // may be only half of a write, so do not report them as complete.
                 self.update.is_empty()
             }
             // Ignore other kinds of events, which a newer agent may send.

@@ -71,8 +71,9 @@ impl AnswerMemory {
             )));
         }
 
-        // Reserve more than is needed now, so that the next calls can return early. The field is
-        // not reset if the reservation fails, so the response must be abandoned after an error.
+        // Reserve more than is needed now, so that the next calls of `add` need no reservation.
+        // `reserved_bytes` is raised even if reserving fails. So the caller must abandon the
+        // response after an error, or `add` would count on memory that was never reserved.
         self.reserved_bytes = self.used_bytes + ANSWER_BYTES_FREE;
         let reservation = self
             .reservation

@@ -30,7 +30,7 @@ pub struct Budgets {
     pub answers: Arc<MemoryBudget>,
     /// One permit for each archive that may be unpacked at a time.
     pub restores: Arc<Semaphore>,
-    /// One permit for each HTML page that may be rendered at a time.
+    /// Limits how many HTML pages the agent renders at a time for browsers without JavaScript.
     pub no_script_pages: Arc<Semaphore>,
 }
 

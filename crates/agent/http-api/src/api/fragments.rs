@@ -130,8 +130,9 @@ impl Fragments {
     fn store(&self, fragments: Vec<Fragment>, layout: Layout) {
         let mut cache = self.lock();
         for fragment in fragments {
-            // A fragment keeps its catalog rows in memory even after the catalog has replaced them.
-            // Count the size of the JSON twice, as an estimate that includes those rows.
+            // `fragment` holds the cached JSON of one list item, and the catalog rows that it was
+            // encoded from. It keeps those rows in memory even after the catalog has replaced them.
+            // Count the size of the JSON twice, as an estimate that includes the rows.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }

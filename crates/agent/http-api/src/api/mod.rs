@@ -397,8 +397,8 @@ impl Api {
         }
 
         let pool = &self.membership.lan;
-        // `why_alone` says why this agent sees no Tribune server in its gossip pool. That explains
-        // the error only if the agent really knows no leader.
+        // `why_alone` says why this agent sees no Tribune server in its gossip pool. This function
+        // explains why the agent has no leader, so leave `why_alone` out if a leader is known.
         let Some(why_alone) = pool.why_alone().or_else(|| pool.why_only_consul()) else {
             return cause;
         };

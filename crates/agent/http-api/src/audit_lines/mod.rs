@@ -76,7 +76,7 @@ const PROXY_ROUTES: [&str; 3] = [
 const ALLOWED: &str = "allowed";
 /// The verdict on a request that was neither denied nor rate limited, but did not succeed.
 const FAILED: &str = "failed";
-/// The verdict on a request that a rate limit has refused.
+/// The result that the audit log records for a request that a rate limit has refused.
 const LIMITED: &str = "limited";
 
 /// An audited request that is in progress. Dropping it writes its audit line, if it needs one.

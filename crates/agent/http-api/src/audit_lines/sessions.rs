@@ -39,8 +39,8 @@ struct KeyLookup {
     /// The read options, including the ACL token, for the query that asks which keys were deleted
     /// along with their sessions.
     read: Read,
-    /// The index of the session table just before the audited HTTP request ran. Only sessions that
-    /// ended after this index are looked up.
+    /// The index of the session table just before the audited HTTP request ran. The request's audit
+    /// line lists only the deleted keys of sessions that ended after this index.
     since: Index,
     /// Describes which sessions the audited HTTP request is able to end, such as one session by its
     /// id, or those that depend on certain nodes. It serves as a filter, to leave out unrelated

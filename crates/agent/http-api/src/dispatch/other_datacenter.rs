@@ -19,7 +19,8 @@ pub(super) fn datacenter(api: &Api, route: &Route, call: &Call) -> Option<String
 pub(super) async fn prepare(api: &Api, route: &Route) -> Result<(), HttpError> {
     let is_under = |path: &str| route.pattern.starts_with(path);
     let reads_status = is_under("/v1/status/") || is_under("/v1/operator/");
-    // The list of problems must not fail if a datacenter is down, since it reports exactly that.
+    // `refresh_status` fails if the other datacenter is down. Skip it for `/v1/status/problems`,
+    // which must report that outage instead of failing.
     if reads_status && !is_under("/v1/status/problems") {
         api.cluster.refresh_status().await?;
     }
@@ -52,8 +53,9 @@ const FORWARDED: &[&str] = &[
     "/v1/txn",
 ];
 
-/// The routes under `FORWARDED` that are not forwarded by their `dc` parameter. For example, a
-/// catalog registration gives its datacenter in the body.
+/// The exceptions to `FORWARDED`: the `dc` parameter does not send these routes to another
+/// datacenter. Catalog registrations and deregistrations can still go there, but their handlers
+/// take the datacenter from the request body.
 const NOT_FORWARDED: &[&str] = &[
     "/v1/acl/usage",
     "/v1/catalog/datacenters",

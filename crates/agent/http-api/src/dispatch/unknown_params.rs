@@ -70,8 +70,9 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
-        // A KV request is specific to Tribune only if it is a read with a parameter that Consul
-        // lacks, such as `history`.
+        // A parameter such as `history=false` is removed only from requests that Consul does not
+        // have, because the others must behave as in Consul. On the KV route, those are the reads
+        // with a parameter that Consul lacks, such as `history`.
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
@@ -120,8 +121,8 @@ fn known_params(
         "/kv-limits/" => &["history", "age", "bytes", "all"],
         "/kv-push/" if is_delete => &["id"],
         "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
-        // Two patterns become `/snapshot`: `/v1/dry-run/snapshot`, which only Tribune has, and
-        // Consul's `/v1/snapshot`.
+        // The caller strips `/v1` or `/v1/dry-run` from the route's path. So `/snapshot` stands
+        // both for `/v1/dry-run/snapshot`, which only Tribune has, and for Consul's `/v1/snapshot`.
         "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
         "/snapshot" => &["report", "save", "standby", "above"],
         "/snapshot/acl" => &["report", "save"],
@@ -140,8 +141,9 @@ fn known_params(
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
-            // The KV handler only tests whether `history`, `at`, `diff` and `applied` are present.
-            // The last three can take an index, so for them `0` does not mean false.
+            // Remove `history`, `at`, `diff` and `applied` if they are set to false, because the KV
+            // handler would take their presence to mean true. `at`, `diff` and `applied` can also
+            // take an index, so keep them if their value is `0`.
             let is_index_zero = name != "history" && params.get(name) == "0";
             if !is_index_zero && params.is_off(name) {
                 params.remove(name);

@@ -156,8 +156,8 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
     };
-    // Skip the records with a client address. They list who sends requests without a token, and
-    // their rule was only guessed from the URL.
+    // Only requests without a token are recorded with the client's address. Skip those records,
+    // because the ACL rule that such a request needs was only guessed from its URL.
     let mut used_rules: Vec<_> = all_uses()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())
@@ -230,8 +230,9 @@ fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     }
 }
 
-/// Compiles a token's rules into permissions. Only the rules are at hand, and not the token's
-/// secret, so the anonymous caller stands in for its owner.
+/// Compiles a token's rules into permissions. `compile` also takes the token's secret, to label the
+/// result with it. The secret is not known here, so this passes `Caller::Anonymous`, which does not
+/// affect what the rules allow.
 fn permissions_from(api: &Api, rules: TokenRules) -> Permissions {
     api.security
         .access

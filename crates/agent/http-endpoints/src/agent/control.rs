@@ -183,8 +183,9 @@ async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpErr
     loop {
         let outcome = operator::let_leave(api, call, raft_id, reason).await?;
         let is_refused = matches!(outcome, Outcome::Flag(false));
-        // Also stop if the server is no longer listed, since it can leave between two attempts, or
-        // if it is this agent, which is evidently still running.
+        // The leader refuses to remove a server that it believes to be running, so retry until the
+        // deadline. Retrying is pointless if the server has left in the meantime, or if the server
+        // is this agent, which really is running.
         if !is_refused || Instant::now() >= deadline || !is_other_server(api, name).await {
             return Ok(());
         }

@@ -265,7 +265,8 @@ fn reformatted(config: &RuntimeConfig) -> Overrides {
     overrides
 }
 
-/// Adds the fields that keep their default unless the configuration has a value for them.
+/// Adds three settings to `overrides`, the values that replace the defaults in `DebugConfig`. Each
+/// is added only if the configuration has a value for it.
 fn add_optional_settings(overrides: &mut Overrides, config: &RuntimeConfig) {
     for (path, key) in [
         ("/ConfigEntryBootstrap", "config_entries.bootstrap"),

@@ -56,8 +56,9 @@ fn revision() -> String {
     revision.to_owned()
 }
 
-/// Returns the port of the first gRPC address in `addresses` that this agent has opened. The agent
-/// opens its gRPC ports last, and until then all of `addresses` count as open.
+/// Returns the port of the first configured gRPC address in `addresses`, skipping any that the
+/// agent has failed to open. During startup, those failures are not known yet, so no address is
+/// skipped.
 fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
     let open = api.monitoring.grpc_addresses.get();
     let addresses: Vec<_> = addresses

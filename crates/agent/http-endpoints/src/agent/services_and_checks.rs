@@ -149,7 +149,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             call.caller.clone(),
             permissions,
         ));
-        // The response also depends on the caller's permissions, and on the central proxy defaults.
+        // A blocking query waits for a change of the agent's services. It must also wake up if the
+        // caller's permissions or the central proxy defaults change, since they affect the
+        // response.
         let other_change =
             async { drop(futures_util::future::select(permissions_change, defaults_change).await) };
         if is_unchanged {

@@ -202,8 +202,9 @@ struct PoliciesReply {
     policies: Vec<Policy>,
 }
 
-/// Replies with the requested ACL policies. Each must be the merged policy of the caller's token,
-/// or a stored policy that is linked to that token or to one of its roles.
+/// Replies with the requested ACL policies. A caller may ask for the stored policies that are
+/// linked to its token or to one of the token's roles. It may also ask for the token's *merged
+/// policy*, which Tribune generates by combining all rules of the token.
 pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
     // Merged policies are generated rather than stored, so take their ids out of `ids`.

@@ -81,8 +81,9 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
         // No user asked for this write, so it is not audited.
         (Audit::default(), options)
     } else {
-        // Deregistering can end sessions, which releases or deletes their locked KV keys.
-        // `write_of_keys` supplies the agent's address for the history of those keys.
+        // Deregistering can end sessions, which releases or deletes their locked KV keys. Tribune's
+        // history of KV changes records where each change came from, so `write_of_keys` adds the
+        // agent's address to the write.
         (Audit::begin(&context).await?, context.write_of_keys())
     };
     audit.notes.name("node", &request.node);

@@ -78,7 +78,8 @@ pub(crate) struct QuerySource {
 }
 
 impl CatalogRequest {
-    /// True for an agent as old as 1.8, which knows neither peers nor virtual addresses.
+    /// True if the request comes from a Consul agent that predates cluster peering, such as Consul
+    /// 1.8. These agents do not send the field `PeerName`.
     pub fn is_from_old_agent(&self) -> bool {
         self.peer_name.is_none()
     }

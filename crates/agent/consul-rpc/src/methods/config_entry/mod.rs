@@ -98,8 +98,9 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
     msgpack::append(&mut count_and_kind, &count)?;
     msgpack::append(&mut count_and_kind, &kind)?;
     let meta = context.meta(rows.shared());
-    // The reply is one MessagePack string that holds the count, then the kind, then one struct into
-    // which `with_encoded` merges the entries and the metadata.
+    // The Consul agent expects one MessagePack string that wraps three values: the number of
+    // configuration entries, their kind, and a struct. `with_encoded` builds that struct from the
+    // entries and the query's metadata.
     Reply::with_encoded(meta, &fields)?.packed(&count_and_kind)
 }
 

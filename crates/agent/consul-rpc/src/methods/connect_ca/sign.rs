@@ -273,8 +273,9 @@ async fn finish_issuing(
         .into_iter()
         .next();
     let leaf = leaf.ok_or(ClusterError::UnknownRequest)?;
-    // The `Barrier` write has advanced the Raft index to at least this value, so the next
-    // certificate will get a higher one.
+    // A Consul agent uses a renewed certificate only if its `modify_index` is higher than that of
+    // the old one. The `Barrier` write above has advanced the Raft index to at least `issued_at`,
+    // so the next certificate will get a higher `modify_index` than this one.
     let issued_at = signed_at.0 + 1;
     let issued = IssuedCertificate {
         serial_number: leaf.serial,

@@ -64,8 +64,9 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     );
     if !had_wildcard_at_start {
         let entries = context.read(all_entries()).await?;
-        // The gateway's entry may have gained a wildcard while the read above waited, so check
-        // again before replying without the catalog.
+        // If the gateway's configuration entry lists the service `*`, the reply needs the services
+        // in the catalog. That wildcard may have been added while the read above waited, so check
+        // again.
         let has_gained_wildcard = has_wildcard(&entries, &gateway);
         if !has_gained_wildcard {
             let permissions = context.permissions().await?;

@@ -191,8 +191,7 @@ async fn run(
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
-    // Estimate the size of the reply. `answer_bytes` takes only the caller's ACL token from
-    // `write_options`, so this also works for a transaction that only reads.
+    // Estimate the size of the reply, so that memory can be reserved for it.
     let reply_bytes = answer_bytes(api, &write_options, &operations.ops).await?;
     if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
