@@ -257,8 +257,7 @@ impl Sink {
             None => self.open()?,
         };
         // `reserve` also detects a deleted file, for which it fails with `NotFound`. After a
-        // failure,
-        // `write_and_report` tries to reserve again once the lines are written.
+        // failure, `write_and_report` tries to reserve again once the lines are written.
         let reserved = file.reserve(RESERVED_BYTES);
         let is_deleted = reserved
             .as_ref()

@@ -266,10 +266,13 @@ pub fn check_peer(
             continue;
         }
         // We are about to write our versions of the rows in `chosen` to the source datacenter. But
-        // `peer`, a third datacenter, has writes that we lack, so our versions may be outdated. If
-        // `peer` replicated those writes from another datacenter, they may concern any replicated
-        // row, so fail. If they are from `peer`'s own log, fail only if our version of a chosen row
-        // comes from the same era of that log (the same period between restores or recoveries).
+        // `peer`, a third datacenter, has writes in `epoch` that we lack, so our versions may be
+        // outdated. If `peer` replicated those writes from another datacenter, they may concern any
+        // replicated row, so fail.
+        //
+        // If `peer` made those writes itself, we count them only against rows that we got from the
+        // same part of its log. So fail if our version of a chosen row was written in `era`, the
+        // period between restores or recoveries that contains `epoch`.
         let era = Era::of(epoch);
         let is_written_by_peer = head.has_era(era);
         if !is_written_by_peer || has_row_from_era(context, scope, chosen, era) {
@@ -490,7 +493,8 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
-    // The name is taken, so add the end of the row's id to make the name unique.
+    // The name is taken, so return a renamed copy of the row. `with_kept_name` adds the end of the
+    // row's id to the name, which lets the primary keep both rows.
     with_kept_name(acl_row)
 }
 

@@ -52,7 +52,9 @@ pub(crate) fn assign_listeners(state: &mut State) {
     state.checks.exposes.ports = ports;
 }
 
-/// The checks to expose, each with the host of its listener.
+/// Returns the HTTP and gRPC checks that the agent should probe through a listener on the service's
+/// mesh proxy, instead of contacting the service directly. This is called *exposing* a check. Each
+/// check maps to the host of its listener.
 fn checks_to_expose(state: &State) -> SortedMap<CheckId, String> {
     let mut exposed = SortedMap::new();
     for (service, host) in state.checks.exposes.proxies.values() {

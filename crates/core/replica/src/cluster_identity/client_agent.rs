@@ -43,8 +43,9 @@ pub struct OwnCluster {
     /// this cluster comes back, the cluster was only down, and the agent returns to it.
     earlier: Option<ClusterId>,
     /// The remembered number of servers in the agent's cluster, including failed ones but not those
-    /// that have left gracefully. It is stored because, after a restart, gossip does not tell the
-    /// agent about servers that are down. `size_to_match` uses it as a lower bound.
+    /// that have left gracefully. The agent switches to a replacement cluster only if that cluster
+    /// has enough live servers, normally at least this many. The number is stored because, after
+    /// the agent restarts, gossip does not tell it about servers that are down.
     ///
     /// The number is capped at three, because three servers are unlikely to start a cluster by
     /// accident.

@@ -263,9 +263,10 @@ fn choose_successor(replica: &ReplicaState, reason: Option<HandOver>) -> Option<
         Some(HandOver::Requested) => successor(replica, requested_target(replica)),
         Some(HandOver::Leaves) => successor(replica, ANY_SERVER),
         Some(disk_problem) => successor_for_bad_disk(replica, disk_problem),
-        // Finish a transfer even if its cause has gone away. The request to take over cannot be
-        // withdrawn, so this leader can hold no lease again in this term, and would have to confirm
-        // every read with a majority.
+        // Finish a leadership transfer even if its cause has gone away. Once this leader has asked
+        // a follower to take over, the follower may do so at any time. So this leader does not
+        // renew its read lease for the rest of the term. If it stayed leader, it would have to
+        // confirm every read with a majority.
         None if has_begun_transfer(replica) => {
             fast_disk_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }

@@ -431,8 +431,8 @@ async fn ask_primary(
     }
 }
 
-/// Sends a call to another datacenter, and gives up after the longest time that opening a
-/// connection may take.
+/// Sends a call to the datacenter `name`. Connecting and waiting for the response share one time
+/// limit, `DIAL_LONGEST`, after which the call fails with `MeshError::Silent`.
 fn ask_datacenter<'a>(
     server: &'a dyn MeshHost,
     name: &'a str,

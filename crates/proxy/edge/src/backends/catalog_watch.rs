@@ -67,9 +67,9 @@ impl CatalogWatch {
     /// `rows` is a new result of the catalog query. Returns the nodes that are not in it, although
     /// the load balancer still sends requests to instances on them.
     ///
-    /// The balancer may keep using such instances for a while, in case their agents are only
-    /// restarting. That would be wrong for a node that has left the cluster. So the caller looks
-    /// these nodes up in the catalog, and passes those that have left to [`Self::set_rows`].
+    /// The caller looks these nodes up in the catalog, and passes those that have left the cluster
+    /// to [`Self::set_rows`]. Their agents may only be restarting, so if no healthy instance
+    /// remains, the balancer keeps using the instances on those nodes for a while.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         match &self.recipient {
             Recipient::Backends { .. } => self

@@ -243,8 +243,9 @@ impl ForwardAuth {
             return true;
         }
         let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
-            // The pattern may be written for any of three spellings: `x_user` as it was sent,
-            // `X-User`, or `x-user`.
+            // The configured pattern may expect a different spelling of the header name. So try
+            // `name` unchanged (`x_user`), then capitalized and with hyphens as separators
+            // (`X-User`), and then in lowercase with hyphens (`x-user`).
             let conventional = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&conventional)

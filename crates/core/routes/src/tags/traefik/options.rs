@@ -209,9 +209,9 @@ impl<'a> Options<'a> {
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
-            // If the option itself is still in this set, the similar tag may be the correctly
-            // spelled one, so do not call it a typo. An option that has been read is no longer in
-            // the set.
+            // `typo` is an unread tag whose key resembles `key`. Suggest that it is misspelled only
+            // if no unread tag has the key `key`. Otherwise `typo` could be that correctly spelled
+            // tag.
             Some(typo) if !self.has(key) => reader::invalid(
                 &option,
                 format!("{reason}; is {:?} a typo?", self.name(typo.key)),

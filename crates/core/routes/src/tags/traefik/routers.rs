@@ -85,7 +85,8 @@ fn guard_routes(
     mut unbounded: Vec<Router>,
     other_routes: &[DeclaredRoute],
 ) -> SortedMap<Transport, DeclaredRoute> {
-    // The smallest `Priority` wins, so this puts the router with the highest priority first.
+    // `Priority` is ordered so that a higher priority compares as smaller. An ascending sort
+    // therefore puts the router with the highest priority first.
     unbounded.order_by_key(|router| router.route.priority);
     let mut guards = SortedMap::<Transport, DeclaredRoute>::new();
     for router in unbounded {
