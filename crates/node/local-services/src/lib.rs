@@ -48,7 +48,8 @@ use self::driver::Driver;
 const REMOVED_BYTES_MAX: usize = 64 << 10;
 
 /// The capacity of the queue of requests to the task that manages this agent's services and checks.
-/// It is large enough to hold a request from every connection that a single client may open.
+/// It is large enough to hold a request from every connection that a single client may open by
+/// default.
 const MESSAGES_MAX: usize = 1024;
 
 /// Runs probes, which are single runs of a health check. The crate `agent` implements it.

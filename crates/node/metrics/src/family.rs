@@ -84,10 +84,9 @@ impl Family {
 
     /// Prepares each counter for the reporting interval with the number `next`.
     ///
-    /// A counter stores the counts of only a few recent intervals, so the new interval takes the
-    /// slot of the oldest one. This adds that slot's count to the counter's all-time total, and
-    /// then sets the slot to zero. It also removes the counters that have been idle for a long
-    /// time.
+    /// A counter stores the counts of only two intervals, so the new interval takes the slot of the
+    /// older one. This adds that slot's count to the counter's all-time total, and then sets the
+    /// slot to zero. It also removes the counters that have been idle for a long time.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();

@@ -212,9 +212,9 @@ impl PortTls {
                 Err(TlsFault::NotServer)
             }
             (Ok(_), _) => Ok(PeerRole::Any),
-            // A peer that claims to be a server is always refused if its certificate is not from a
-            // configured CA. Verify it against the built-in CA only to give a better error:
-            // `NotServer` instead of `OtherCa`.
+            // A certificate that is not from a configured CA does not prove that the peer is a
+            // server. Verify it against the built-in CA only to give a better error: `NotServer`
+            // instead of `OtherCa`.
             (Err(TlsFault::OtherCa), Purpose::Servers) => {
                 verify_with_built_in(chain, built_in, now)?;
                 Err(TlsFault::NotServer)

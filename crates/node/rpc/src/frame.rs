@@ -39,8 +39,8 @@ pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
 /// Builds a frame from a length prefix, `answer_head` and `body`. `body` is the body of an answer,
 /// or one chunk of a long answer.
 ///
-/// This does not check the size limit for frames, because `answer_head` and `body` are always far
-/// below it.
+/// This does not check the size limit for frames, so the caller must split a long answer into
+/// chunks first.
 pub fn of_parts(answer_head: &[u8], body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(answer_head.len() + body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes(), answer_head, body].concat()

@@ -166,7 +166,7 @@ pub(super) async fn filter_txn_results(
     match server.permissions(caller, Consistency::Stale).await {
         Ok(permissions) => RowFilter::new(&permissions).filter_results(&mut outcome),
         // The caller's permissions cannot be looked up, so hide all results. Returning an error
-        // would be misleading, because the transaction has already been applied.
+        // would be misleading, because the transaction may already have been applied.
         Err(_) => outcome.results.clear(),
     }
     Outcome::Txn(outcome)

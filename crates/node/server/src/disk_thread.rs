@@ -102,7 +102,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         Err(RecvTimeoutError::Timeout)
     }
 
-    /// Carries out disk jobs until the thread is told to stop, or a fatal error occurs.
+    /// Carries out disk jobs until the thread receives `DiskJob::Stop`, or a fatal error occurs.
     ///
     /// The log's next segment file is created in advance by a helper thread. This function leaves
     /// the latest helper's handle in `prefill_thread`, so that the caller can wait for it.

@@ -541,8 +541,8 @@ impl PortAccess {
 
     /// Logs why the TLS handshake of an accepted connection has failed, and returns the error.
     fn report_failed_tls(&self, tls: &PortTls, peer: IpAddr, error: io::Error) -> io::Error {
-        // If this server has no certificate, that must be why the TLS handshake has failed, because
-        // the handshake then ends before the peer sends its own certificate.
+        // If this server has no certificate, take that as the reason why the TLS handshake has
+        // failed, because the handshake then ends before the peer sends its own certificate.
         let own_certificate = &tls.settings.own.0;
         let lacks_own_certificate = own_certificate.borrow().is_none();
         let fault = if lacks_own_certificate {

@@ -526,7 +526,7 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
 /// limit. The returned certificate includes its chain.
 ///
 /// When one of Consul's agents asks a Tribune server for a certificate, that server makes this call
-/// on the agent's behalf. Nobody else may make it, so other callers are told that it is unknown.
+/// on the agent's behalf. Nobody else may make it, so other callers get `UnknownRequest`.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,

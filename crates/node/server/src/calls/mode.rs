@@ -38,7 +38,8 @@ use crate::{Server, access};
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
 /// The time limit for the connection attempt that checks whether a Consul server has stopped. A
-/// stopped server refuses at once, but a machine that is switched off takes the whole time.
+/// stopped server normally refuses at once, but a machine that is switched off may take the whole
+/// time.
 ///
 /// The limit is short because the check runs while Tribune takes over from Consul, when neither of
 /// them accepts writes.
@@ -82,7 +83,7 @@ enum ModeRefusal {
 /// Why the cluster's mode has not been changed.
 #[derive(Debug, thiserror::Error)]
 enum ChangeError {
-    /// The change is not safe, for a reason that the operator is told.
+    /// The change is not safe. The response to the operator gives the reason.
     #[error(transparent)]
     Refused(#[from] ModeRefusal),
     /// The cluster could not process the request, for example for lack of a leader.
@@ -206,8 +207,8 @@ async fn carry_out(
         ..Write::default()
     };
     let outcome = server.propose(command, write).await?;
-    // The state machine refuses to change the cluster's mode only if some server runs a version of
-    // Tribune that is too old to understand the command.
+    // Take a refusal to mean that some server runs a version of Tribune that is too old to
+    // understand the command that changes the cluster's mode.
     if let Outcome::Refused(_) = outcome {
         return Err(ModeRefusal::EarlierVersion.into());
     }
@@ -270,7 +271,8 @@ async fn verify_and_announce_stopped(
 ///
 /// A switch to `Serving` is refused in two cases:
 /// - A Consul server is alive, and the operator has not listed it as stopped.
-/// - Consul's client agents are in the pool, and a Tribune server is not configured to serve them.
+/// - Consul's client agents are in the pool, and a living Tribune server is not configured to serve
+///   them.
 fn servers_to_probe<'a>(
     change: &ModeChange,
     census: &'a PoolCensus,

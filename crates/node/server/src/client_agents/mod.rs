@@ -307,8 +307,8 @@ impl AgentConnection {
 
 /// Tells from the variant in which a write has arrived who sent it.
 ///
-/// A server in a secondary datacenter forwards writes as `WriteIfOwner`, or as `WriteOf` if it runs
-/// an earlier version. A client agent sends `Write`.
+/// A server in a secondary datacenter normally forwards writes as `WriteIfOwner`. `WriteOf` is the
+/// variant of earlier versions. A client agent sends `Write`.
 fn write_sender(work: &AgentWork) -> WriteSender {
     match work {
         AgentWork::WriteOf(..) => WriteSender::EarlierSecondary,

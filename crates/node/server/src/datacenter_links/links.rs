@@ -28,7 +28,8 @@ use tribune_state::Caller;
 use super::LocalServer;
 
 /// The time limit for opening a test connection, including TLS and the check of the gossip key.
-/// Agents allow as long for a real connection, so a slow link that works in practice passes.
+/// This is the longest that agents allow for a real connection, so a slow link that works in
+/// practice passes.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
 /// The time limit for asking another server to test its links: `DIAL_TIME_MAX` to connect to that
 /// server, the same for its own connection attempts, and one second for the request and the reply.

@@ -133,10 +133,10 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
 /// Checks whether this datacenter can become the primary, and starts the promotion. Returns the
 /// report of the checks, also after a dry run or if obstacles block the promotion.
 ///
-/// If the old primary is reachable and the operator does not force the promotion, this function
-/// only records the promotion in both datacenters. The task in `reconcile` then fetches the old
-/// primary's last changes and completes it. Otherwise the promotion takes effect before this
-/// function returns.
+/// If the old primary is reachable and still acts as the primary, and the operator does not force
+/// the promotion, this function only records the promotion in both datacenters. The task in
+/// `reconcile` then fetches the old primary's last changes and completes it. Otherwise the
+/// promotion takes effect before this function returns.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -188,9 +188,9 @@ async fn promote(
         return Ok(report);
     }
 
-    // We get here if the old primary is unreachable, or if the operator has forced the promotion.
-    // In the second case the old primary may still be running. If so, try to fetch its last changes
-    // before taking over, so that they are not lost.
+    // We get here if the old primary cannot hand over its role, as when it is unreachable, or if
+    // the operator has forced the promotion. In the second case the old primary may still be
+    // running. If so, try to fetch its last changes before taking over, so that they are not lost.
     if can_hand_over {
         match hand_over(server, old_primary, &claim, caller).await {
             Ok(()) => {

@@ -53,8 +53,8 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
                 return;
             };
             follower = returned;
-            // Pause after comparing all rows, so that comparisons use at most about half of a
-            // thread even if the source's rows change all the time.
+            // Pause for as long as the comparison of all rows took, up to `POLL_INTERVAL`, so that
+            // comparisons do not run back to back if the source's rows change all the time.
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
             step
         } else {
