@@ -70,8 +70,8 @@ pub enum RecoverError {
 }
 
 impl SurvivingServer {
-    /// Locks the data directory of a stopped server and reads it. Writes only `identity.json`, and
-    /// only if an earlier recovery was interrupted.
+    /// Locks the data directory of a stopped server and reads it. Updates `identity.json` if an
+    /// earlier recovery was interrupted, but does not change the log.
     ///
     /// # Errors
     /// Fails if an agent is using the directory, or if the data is missing or damaged.

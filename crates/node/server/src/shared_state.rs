@@ -63,7 +63,7 @@ pub(crate) struct Shared {
 #[derive(Default)]
 pub(crate) struct SharedWithAgents {
     /// Notified when the leader changes, or this server catches up or falls behind. Connected
-    /// client agents are then told at once. Their tasks do not watch `Shared::role` for this,
+    /// client agents are then informed at once. Their tasks do not watch `Shared::role` for this,
     /// because it changes much more often.
     pub news: watch::Sender<()>,
     /// See [`tribune_cluster::ClusterLimits::agents_per_address_max`].

@@ -33,7 +33,7 @@ use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
 /// The time limit of one attempt to get a certificate from the CA. If it is exceeded, a later
-/// attempt continues the same ACME order.
+/// attempt normally continues the same ACME order.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
 /// How long to wait until every load balancer has confirmed that it can answer an ACME challenge. A
 /// balancer that was killed is waited for only until its session expires, which happens within this

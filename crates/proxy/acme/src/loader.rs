@@ -91,7 +91,7 @@ async fn reconcile_all(
     snapshot: &Snapshot,
     handled: &mut HandledDifferences,
 ) -> Result<(), AcmeError> {
-    // This is `None` until the balancer has been told its host names.
+    // This is `None` until the balancer's host names have been set.
     let wanted = shared.wanted();
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
@@ -132,7 +132,7 @@ async fn reconcile_all(
             }
         }
         // Stop only if the batch's last error says that the cluster is unreachable. Any other error
-        // concerns a single name, and must not block the remaining names.
+        // may concern only a single name, and must not block the remaining names.
         if matches!(outcome, Err(AcmeError::Cluster(_))) {
             break;
         }

@@ -134,7 +134,7 @@ fn publish_blocking_error(shared: &Shared, outcome: &Result<(), AcmeError>) {
 }
 
 /// A step for one host name, such as renewing its certificate. The step was planned from
-/// `snapshot`, and its first write fails if the KV keys that it depends on have changed since.
+/// `snapshot`, so it uses check-and-set writes to notice if the name's KV keys have changed since.
 struct Job {
     step: Step,
     name: String,

@@ -159,8 +159,8 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
 /// Writes this load balancer's certificate problems to the KV key from which `tribune status` reads
 /// them. If there are too many, only the certificates that expire first are included.
 ///
-/// If there are no problems, the key is deleted. The key is locked by a Consul session, which must
-/// be renewed regularly, and deleting the key spares a healthy load balancer that work.
+/// If there are no problems, the key is deleted. The key is locked by a session, which must be
+/// renewed regularly, and deleting the key spares a healthy load balancer that work.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     // Sort by expiry, with the names that have no certificate last.
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));

@@ -170,8 +170,8 @@ async fn attempt(
             let outcome = write_here().await?;
             // We have just deleted a row that the primary never had. Other secondaries may have
             // that row too, so send the deletion to the primary, which replicates it to them.
-            // Ignore a failure, because the client is only told whether the deletion here has
-            // worked.
+            // Ignore a failure, because the response to the client says only whether the deletion
+            // here has worked.
             let _ = timeout(
                 COPY_WAIT_MAX,
                 pass_on(server, primary, command, write, origin),

@@ -343,9 +343,9 @@ pub(super) async fn store(
 
 /// Returns the cluster's latest state, which contains the CA key and certificates to sign with.
 ///
-/// A datacenter that has just become the primary first gets a CA root of its own. Older versions of
-/// Tribune cannot store that change, so until all servers are upgraded, the datacenter keeps
-/// signing with the key that it used as a secondary.
+/// A datacenter that has just become the primary normally first gets a CA root of its own. Older
+/// versions of Tribune cannot store that change, so until all servers are upgraded, the datacenter
+/// keeps signing with the key that it used as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let can_inherit = super::is_primary(server) && view.system().level >= LEVEL_COPIES;

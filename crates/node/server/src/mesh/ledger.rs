@@ -65,8 +65,9 @@ pub(super) async fn survey(
         .into_iter()
         .flatten()
         .collect_map();
-    // If this datacenter is the primary, record which other datacenters have received the CA root
-    // with which it currently signs. In a secondary datacenter, `commands` is empty.
+    // If this datacenter owns the mesh's CA roots, as the primary does, record which other
+    // datacenters have received the root with which it currently signs. Otherwise, `commands` is
+    // empty.
     let commands = datacenters::writes_to_confirm(ca::context(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)

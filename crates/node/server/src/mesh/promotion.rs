@@ -234,7 +234,7 @@ pub(super) async fn inherit(
 
     // Create the root that replaces the old primary's. `successor` gives its name, and the
     // certificates that link it to the earlier roots (`cross_signed`). There is no `successor` if
-    // this datacenter was the primary before, and the mesh still trusts its root from that time.
+    // this datacenter can keep the root from an earlier time as the primary.
     let mut new_root = None;
     if let Some(successor) = promotion::successor(ca_context)
         && let Some(old_primary_root) = old_primary_trust.active()

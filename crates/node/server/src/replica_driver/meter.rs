@@ -58,7 +58,7 @@ impl Meter {
         self.busy += now.saturating_sub(from);
         let window = now.saturating_sub(self.window_start);
         if window >= WINDOW {
-            // Report each busy time as a fraction of the elapsed window, between 0 and 1.
+            // Report each busy time as a fraction of the elapsed window.
             let share = |part: Duration| part.as_secs_f64() / window.as_secs_f64();
             self.raft().saturation.record(share(self.busy));
             self.raft().fsm_saturation.record(share(self.applying));

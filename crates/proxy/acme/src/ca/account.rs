@@ -89,7 +89,7 @@ pub(crate) async fn open(
 }
 
 /// Deletes the shared ACME account from the KV store. Does nothing if the key's modify index is no
-/// longer `index`, because the account has then been replaced.
+/// longer `index`, because the account may then have been replaced.
 pub(crate) async fn forget(shared: &Shared, index: u64) -> Result<(), AcmeError> {
     let key = shared.config.keys.account();
     shared.require_no_history(&key).await?;

@@ -24,8 +24,8 @@ pub(crate) use self::held_key::HeldKey;
 pub(crate) use self::secrets::{read_secret, require_no_history};
 use crate::error::AcmeError;
 
-/// The timeout for a request to the agent, in addition to any blocking wait. It matters only if the
-/// agent hangs, because the agent's own timeouts are shorter.
+/// The timeout for a request to the agent, in addition to any blocking wait. It normally matters
+/// only if the agent hangs, because the agent's own timeouts are shorter by default.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a blocking query waits for a change.
 const BLOCKING_WAIT: Duration = Duration::from_secs(60);

@@ -89,7 +89,8 @@ impl NameRecord {
     /// unchanged.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
         // The load balancer that made the last attempt wrote both timestamps. So their difference
-        // is the true length of the backoff, even if that balancer's clock was wrong.
+        // is the time from the start of that attempt to the end of the backoff, even if that
+        // balancer's clock was wrong.
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let end_by_own_clock_ms = now_ms.saturating_add(remaining_ms);

@@ -50,7 +50,7 @@ pub(crate) struct FailedValidations {
     #[serde(rename = "ForgivenMs")]
     forgiven_at_ms: u64,
     /// The ports, out of 80 and 443, on which the load balancer was listening when a validation
-    /// failed. Opening a port that is not in this set triggers an early retry.
+    /// failed. Opening one of the two that is not in this set can trigger an early retry.
     ports: BTreeSet<u16>,
     /// Details of the last attempt if it ended with a failed validation, and `None` otherwise.
     last: Option<LastFailure>,
@@ -89,7 +89,7 @@ pub(crate) struct EarlyRetry {
     pub at_ms: u64,
     /// The ACME challenge type with which to order the certificate again. Its port has just been
     /// opened or has been reached by a client, so the CA can probably reach it too. `None` means to
-    /// avoid the type that failed in the last attempt.
+    /// prefer another type than the one that failed in the last attempt.
     pub challenge: Option<ChallengeKind>,
     /// Selects the order's rate limit. An early retry is likely to succeed, so it gets a more
     /// generous limit than [`OrderKind::Retry`].
