@@ -69,7 +69,7 @@ pub struct Health {
     pub closed_routes: usize,
     /// The number of warnings about service tags that the load balancer could not use. It counts
     /// only problems that affect routing: a route answers 503, or a route or an instance is left
-    /// out.
+    /// out. Services for which `allowed_hosts` permits no host are not counted.
     pub refused_tags: usize,
 }
 

@@ -66,9 +66,8 @@ impl Priority {
     /// Returns the priority of a `Signal`, which is a request that the leader handles in memory,
     /// without a log entry.
     ///
-    /// A request that fetches data generally gets the priority of a read, and one that stores data
-    /// gets that of a write. Requests about statistics get the lowest priority, whether they fetch
-    /// the statistics or store them.
+    /// Requests about statistics, and requests that fetch the agents' reports, get the lowest
+    /// priority. Storing a coordinate or another kind of report gets the priority of a write.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,

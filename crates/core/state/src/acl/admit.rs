@@ -117,7 +117,7 @@ pub fn admit(
         | Command::Acl(
             AclCommand::AllowBootstrap(_) | AclCommand::BuiltIn(_) | AclCommand::Copy(_),
         ) => Err(Denial::ServersOnly),
-        // Bootstrapping needs no permission, and is refused only if it has already happened.
+        // Bootstrapping needs no permission, but is refused if it has already happened.
         Command::Acl(AclCommand::Bootstrap { .. }) => Ok(refuse_bootstrap(view.acl())),
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(permissions.accessor()) =>

@@ -214,8 +214,8 @@ impl TokenPermissions {
     /// `Permissions::id`, but borrows the digest.
     ///
     /// Equal permissions must lead to equal answers, so the value also says whether the caller is
-    /// anonymous. A caller with a token is told when ACLs have removed rows from an answer, but an
-    /// anonymous caller is not.
+    /// anonymous. An answer reveals that ACLs have removed rows to a caller with a token, but not
+    /// to an anonymous caller.
     fn key(&self) -> (&[u8; 32], bool) {
         (&self.digest, self.caller.is_anonymous())
     }

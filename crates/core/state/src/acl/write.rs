@@ -217,8 +217,8 @@ fn remove_expired(writer: &mut Writer<'_>) {
 }
 
 /// Records that the ACL tables hold data that was replicated from the primary datacenter. This also
-/// disables the ACL bootstrap endpoint here, and it stays disabled even if this datacenter later
-/// becomes the primary.
+/// marks ACLs as bootstrapped here, and that mark remains if this datacenter later becomes the
+/// primary.
 pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     let indexes = &mut writer.tables.acl.indexes;
     if indexes.bootstrap == NOT_BOOTSTRAPPED {

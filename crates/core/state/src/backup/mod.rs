@@ -55,7 +55,7 @@ pub enum BackupCommand {
 /// What a restore replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RestoreScope {
-    /// Restores all data in the backup. The value is the index at which the backup was saved.
+    /// Restores the whole backup. The value is the index at which the backup was saved.
     All(Index),
     /// Replaces only the keys with this prefix.
     Keys(Key),

@@ -94,7 +94,7 @@ impl Schedule {
     /// True if the next backup is overdue by more than a whole interval.
     pub fn is_late(&self, now_ms: u64) -> bool {
         let elapsed_ms = now_ms.saturating_sub(self.since_ms);
-        // This tests `elapsed_ms > 2 * interval_ms` in a way that cannot overflow.
+        // Compare with twice the interval. Dividing instead of multiplying avoids an overflow.
         elapsed_ms / 2 > self.interval_ms
     }
 }

@@ -131,8 +131,9 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
 /// Says whether a restore must keep one of the cluster's current tokens.
 enum TokenNeed {
     Always,
-    /// Keep the token across the restore only if an agent has told the leader that it uses the
-    /// token. The value is the `fingerprint` of the token's secret, by which agents identify it.
+    /// Keep the token across the restore only if an agent has reported to the leader that it uses
+    /// the token. The value is the `fingerprint` of the token's secret, by which agents identify
+    /// it.
     IfInUse(u64),
     /// The backup already contains this token, either with all the permissions that it is granted
     /// now or with `acl:write`, which lets it grant itself any permission. So the current token
@@ -215,7 +216,7 @@ fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: 
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
 }
 
-/// True if at least one token is a non-expiring management token in both the running cluster and
+/// True if at least one token has `acl:write` and never expires, in both the running cluster and
 /// the backup. An operator who holds that token cannot be locked out by the restore.
 fn has_common_manager(present: &AclTables, restored: &AclTables) -> bool {
     tokens(present)

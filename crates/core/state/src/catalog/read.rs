@@ -39,7 +39,8 @@ use crate::table::section;
 /// much larger than the catalog itself.
 pub(crate) const CHECK_STEPS: u64 = 8;
 
-/// The lowest index that is reported for a table, even if the table has not been written yet.
+/// The lowest index that `index_without_wait` takes from a table, even if the table has not been
+/// written yet.
 const REPORTED_INDEX_MIN: Index = Index(1);
 
 /// Computes the rows that answer a catalog query. The answer's blocking-query index is computed
@@ -141,7 +142,9 @@ pub(crate) fn index_without_wait(
     }
 }
 
-/// Returns the index that a query reports: that of the last change to any row that it depends on.
+/// Returns the index that a query reports, as far as it depends on the catalog's tables. It is at
+/// least that of the last change to the query's rows, and for some queries also rises when other
+/// rows change.
 fn answer_index(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     let indexes = &tables.indexes;
     let with_nodes = |index: Index| {

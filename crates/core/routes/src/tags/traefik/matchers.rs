@@ -57,7 +57,7 @@ pub(super) struct Translator<'a> {
     pub warnings: Vec<Problem>,
     /// The first matcher in the rule that Tribune cannot evaluate, although Traefik might. Such a
     /// matcher is assumed to have whichever result lets the rule match. The translated condition
-    /// may therefore match more requests than the rule does in Traefik, but never fewer.
+    /// may therefore match more requests than the rule does in Traefik.
     pub untested: Option<Problem>,
 }
 

@@ -64,11 +64,11 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 }
 
-/// Reads the tags of an instance that asks for routes. `options` are those of its `tags` that are
-/// not instance-wide.
+/// Reads the tags of an instance that asks for routes. `options` holds the Traefik tags that are
+/// left after the instance-wide options have been read.
 ///
-/// The instance is served over HTTP unless it has only TCP or UDP tags. It then gets an implicit
-/// router and an implicit service, each unless its tags define one.
+/// The instance is served over HTTP unless it has only TCP or UDP tags. For HTTP, it normally gets
+/// an implicit router and an implicit service, each unless its tags define one.
 fn read_enabled(
     reader: &Reader<'_>,
     tags: &[String],
@@ -272,7 +272,7 @@ impl<'a> Section<'a> {
             let Some(mut router) =
                 routers::read(reader, protocol, &name, options, &instance_services)
             else {
-                // It is unclear which requests this router is for, for example because its rule is
+                // The requests that this router is for are unknown, for example because its rule is
                 // invalid. It gets no route, and `routers::read` has already issued a warning.
                 continue;
             };

@@ -144,8 +144,8 @@ pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
 /// and `tls`. The route's middlewares and target are filled in later, by `complete`.
 ///
 /// An invalid option usually makes the route answer 503, so that its requests do not reach a less
-/// protected route. If the rule or the list of entry points is invalid, those requests are unknown,
-/// and this function fails instead.
+/// protected route. If those requests are unknown, for example because the rule or the list of
+/// entry points is invalid, this function fails instead.
 fn read_matching(
     reader: &Reader<'_>,
     protocol: Protocol,
