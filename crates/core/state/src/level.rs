@@ -99,13 +99,13 @@ pub const LEVEL_ADDRESSES: Level = Level(17);
 
 /// The version of the log format that adds these rules about when old state becomes invalid:
 ///
-/// - The KV history, tokens and lock delays expire by a clock that counts the cluster's running
-///   time. A jump of the wall clock does not affect them.
+/// - A clock that counts the cluster's running time decides when old KV history, expired tokens and
+///   lock delays are removed. A jump of the wall clock does not remove them early.
 /// - Each new leader writes a marker to the log. Datacenters that replicate from this one use the
 ///   markers to notice when it has lost writes, for example in a restore.
 /// - Deleting an auth method revokes its tokens in every datacenter.
-/// - The CA records how long each root is still needed. A restore keeps the roots that were created
-///   after the backup.
+/// - The CA records how long each root is still needed. A restore of an older backup of the same CA
+///   keeps the roots that were created after that backup.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
 /// When a node-level check changes, the blocking-query index of every service on that node is

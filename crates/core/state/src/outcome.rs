@@ -128,7 +128,7 @@ pub enum Refusal {
     #[error("{0}")]
     Conflict(String),
     /// The write would change data that this datacenter only replicates from the named datacenter.
-    /// The server forwards the write there.
+    /// The server normally forwards the write there.
     #[error("the primary datacenter {0:?} must make this change")]
     NotOwner(String),
 }

@@ -52,7 +52,7 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every encoded log entry, snapshot record or message. An incompatible future
+/// The first byte of an encoded log entry, snapshot record, query or answer. An incompatible future
 /// encoding will use a different mark, so that this version of Tribune rejects data that it cannot
 /// read.
 ///

@@ -46,7 +46,7 @@ pub(crate) struct FeedJournal {
     /// to continue from, before their old one drops out of the journal.
     pub turned: Index,
     /// The index at which KV tombstones were last reaped. Reaping changes no row, but can raise the
-    /// `X-Consul-Index` of a prefix query, so subscribers may need to be told.
+    /// `X-Consul-Index` of a prefix query, so subscribers may need the new index.
     pub reaped: Index,
     /// The size of the row changes recorded since all subscribers were last woken. Once it exceeds
     /// half of the journal's capacity, they are woken again, so that idle ones do not fall behind
@@ -297,8 +297,8 @@ impl FeedJournal {
         must_turn
     }
 
-    /// Empties the journal, so that it covers only the changes after `index`. This also ends the
-    /// blocking queries of all subscribers.
+    /// Empties the journal, so that it covers only the changes after `index`. The caller must then
+    /// wake all subscribers, with `Event::JournalTurned`.
     pub fn clear(&mut self, index: Index) {
         // Reset every field except `session_deletions`. Clients query that list to learn which keys
         // were deleted because their session ended, and it stays correct when the journal is

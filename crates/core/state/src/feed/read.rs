@@ -312,7 +312,7 @@ impl FeedRead<'_> {
         let since = position.whole_index();
 
         // Removing tombstones can raise the index of a KV prefix query without changing any row. A
-        // client agent's cache answers such queries itself, so it must be told the new index.
+        // client agent's cache answers such queries itself, so it needs the new index.
         let tombstones_removed_at = journal.reaped;
         let cache_needs_new_index = self.is_for_cache() && tombstones_removed_at > since;
         let is_unchanged = |topic: &FeedTopic| self.is_known_unchanged(topic, since);

@@ -86,7 +86,7 @@ impl Pattern {
             .build()
             .parse(&source);
         let one_per_class = |_: &Class| 1;
-        // The same source has just been compiled, so parsing should succeed. If it fails anyway,
+        // `source` has just been compiled, so parsing should succeed. If it fails anyway,
         // `u64::MAX` elements make the pattern too expensive ever to run.
         let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, one_per_class));
         Ok(Pattern { regex, elements })

@@ -58,8 +58,8 @@ pub(super) struct Listing<'a> {
     /// Limits the work that the query's filter may do.
     budget: Budget,
     /// The worst check of every node and instance that has a failing check, by the lower-case name
-    /// of the node. After `add_failing_sidecars`, the checks of an instance include those of its
-    /// sidecars.
+    /// of the node. After `add_failing_sidecars`, a sidecar's checks also count for the instances
+    /// that it serves.
     failing: SortedMap<&'a NodeName, NodeFailures<'a>>,
     /// True if the token may read every node and service.
     shows_whole_catalog: bool,
@@ -576,7 +576,7 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Returns all instances, or only those of the services that the query's filter names.
+    /// Returns all instances or, if the query's filter names services, only their instances.
     ///
     /// The shortcut needs a token that may read everything. A response is flagged as "filtered by
     /// ACLs" when the scan meets a hidden instance, so scanning only the named services would
