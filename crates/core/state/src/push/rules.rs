@@ -92,7 +92,7 @@ pub(crate) fn allow_undo_of_last(
     // `last`, the change to undo, may be the automatic rollback of a KV change that failed on some
     // node. Undoing the rollback would bring the bad values back. The loop above catches this only
     // while the record of the failed change is still stored. So also check the reason text in
-    // `last`, which marks a rollback permanently.
+    // `last`, which marks a rollback even after that record is gone.
     if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }

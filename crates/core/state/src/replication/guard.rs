@@ -216,9 +216,8 @@ impl CopiedPrefix<'_> {
         let longer_prefix = tree.max(self.prefix);
         let mut rows = kv.under(longer_prefix).peekable();
         let is_empty = rows.peek().is_none();
-        // Within the replicated prefix, the only write allowed is deleting local keys that the
-        // source datacenter never had. A delete that matches no key is not such a write, so it is
-        // refused like any other.
+        // Within the replicated prefix, a client may delete only local keys that the source
+        // datacenter never had. A delete that matches no key removes no such key, so it is refused.
         if is_empty && self.contains(&tree.0) {
             return false;
         }

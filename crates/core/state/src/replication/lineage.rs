@@ -109,10 +109,9 @@ impl VersionVector {
                 .last_writes()
                 .any(|last| last.era() == write.era() && last.index >= write.index);
         }
-        // Look for the entry of the leader that made the write, and for `folded_epoch`, the entry
-        // into which those of old leaders are merged. The entry of any other leader does not show
-        // that the write was seen, because that leader may have lost the write and reused its
-        // index.
+        // Look for the entry of the leader that made the write, and for `folded_epoch`, into which
+        // the entries of old leaders are merged. The entry of any other leader does not show that
+        // the write was seen, because that leader may have lost the write and reused its index.
         self.reaches(write.epoch, write.index) || self.reaches(folded_epoch, write.index)
     }
 

@@ -77,8 +77,9 @@ impl SourceHead {
         self.epochs.len() > 1
     }
 
-    /// True if `write` originated in the datacenter that sent this reply. False if that datacenter
-    /// received it through replication.
+    /// True if `write` was made in one of the eras that the sender of this reply lists as its own.
+    /// That normally means that the write originated in the sending datacenter. But a datacenter
+    /// that was restored from another one's backup lists that one's eras too.
     pub fn is_own(&self, write: EpochIndex) -> bool {
         self.has_era(write.era())
     }

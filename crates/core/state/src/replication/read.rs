@@ -103,7 +103,7 @@ enum Progress {
     /// cluster's log needs no update.
     UpToDate,
     /// The replicating datacenter lacks the changes to these rows. If the map is empty, that
-    /// datacenter only needs to be told a newer position in our log from which to continue.
+    /// datacenter only needs a newer position in our log from which to continue.
     Lacks(SortedMap<RowId, Index>),
     /// The asking datacenter has received writes from another server of this cluster, and this
     /// server has not applied them yet. So the query keeps waiting. If it times out, the reply has

@@ -181,8 +181,8 @@ fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     // If neither field has that value yet, this row is the first.
     let is_first_of_entry = log.last.max(log.floor) != index;
     if is_copied && !is_revocation {
-        // The change log lists only rows that this datacenter owns, but a third datacenter that
-        // replicates from us must still see this change. Raising `floor` marks the log as
+        // The change log normally lists only rows that this datacenter owns, but a third datacenter
+        // that replicates from us must still see this change. Raising `floor` marks the log as
         // incomplete up to here, which makes that datacenter fetch all rows.
         log.floor = index;
     } else {

@@ -29,9 +29,9 @@ use crate::store::Writer;
 use crate::table::Queue;
 use crate::{Event, Index, Outcome, Permissions, Refusal, history, kv};
 
-/// A Raft command for replication between datacenters. Applying it returns a flag, which is false
-/// if the command was ignored, for example because it was outdated. Variants are appended, never
-/// reordered.
+/// A Raft command for replication between datacenters. Applying it normally returns a flag, which
+/// is false if the command was ignored, for example because it was outdated. Variants are appended,
+/// never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCommand {
     SetOwnership(OwnershipUpdate),
@@ -87,7 +87,7 @@ pub struct OwnershipUpdate {
 ///
 /// The first part is rejected if the local rows have changed since the index `revision`, at which
 /// the plan was computed. Each later part is accepted only directly after its predecessor. If a
-/// plan stays unfinished, the next plan discards those of its changes that are still buffered.
+/// plan stays unfinished, the next plan discards the changes that it has left in the buffer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
@@ -106,7 +106,7 @@ pub struct PlanPart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
     /// Buffers this part's replicated changes instead of applying them. They take effect together
-    /// with those of a later part that is marked `Apply` or `Finish`.
+    /// with a later part that is marked `Apply` or `Finish`.
     Hold,
     /// Applies the replicated changes in this log entry and those buffered from earlier entries,
     /// although more follow. This is used, for example, when there are too many changes to buffer

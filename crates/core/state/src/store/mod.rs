@@ -162,10 +162,10 @@ pub struct AppliedEntry {
 /// The tables as they were before a command. The journal compares them with the new ones to find
 /// the changed rows. KV keys need no clone, because a command reports their old rows itself.
 struct StateBefore {
-    /// `None` if the command cannot change the catalog.
+    /// `None` for a KV command, which cannot change the catalog.
     catalog: Option<catalog::CatalogTables>,
     /// A clone of all tables from before the command, used to find the changes to configuration
-    /// entries and CA roots. `None` for the kinds of command that do not write those.
+    /// entries and CA roots. It is made only for the commands `Entries`, `Connect` and `Copies`.
     all_tables: Option<Box<Tables>>,
 }
 
