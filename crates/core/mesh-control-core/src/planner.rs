@@ -58,7 +58,7 @@ struct Scope {
 
 impl Planner<'_> {
     /// Computes a proxy's configuration: its listeners, routes, targets and intentions.
-    /// `permissions` are those of the proxy's ACL token.
+    /// `permissions` says what the proxy's ACL token allows.
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway gets the certificates of the services behind it, which lets it act
         // as those services. Its token therefore needs `service:write` on each of them.
@@ -73,7 +73,7 @@ impl Planner<'_> {
     }
 
     /// Computes only the inbound part of a proxy's plan, which carries its intentions. The agent
-    /// uses this when it lacks the memory for the complete plan, because it does not read the
+    /// uses this when it lacks the memory for the complete plan. It saves memory by not reading the
     /// configuration entries of the proxy's upstreams.
     ///
     /// For a proxy whose ACL token has been revoked, use `of_callers` instead.

@@ -30,8 +30,9 @@ pub enum FailoverRank {
     /// The destination is in a datacenter whose servers do not answer, so its list of instances may
     /// be outdated.
     Unconfirmed,
-    /// The terminating gateway runs, but the service behind it has no healthy instance. The proxy
-    /// sees only the healthy gateway, so it would not skip this destination by itself.
+    /// The destination has no healthy instance, but the proxy would not skip it by itself. For
+    /// example, a terminating gateway runs while the service behind it is down, and the proxy sees
+    /// only the healthy gateway.
     Failing,
 }
 

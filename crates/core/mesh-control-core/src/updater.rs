@@ -60,9 +60,9 @@ pub struct ProxyUpdater {
     is_token_withdrawn: bool,
     /// True once `Update::Revoked` was sent, until the proxy's token is accepted again.
     has_announced_revocation: bool,
-    /// True once `Update::Unregistered` has told the proxy that it was deregistered. The agent
-    /// sends that message only while it has no configuration (plan) for the proxy. Otherwise, it
-    /// sends the configuration with a flag that tells the proxy to drain.
+    /// True once `Update::Unregistered` was sent to the proxy. The agent sends that message only
+    /// while it has no configuration (plan) for the deregistered proxy. Otherwise, it sends the
+    /// configuration with a flag that tells the proxy to drain.
     has_announced_deregistration: bool,
     status: UpdaterStatus,
     /// `Some` while the proxy gets only intentions and certificates, because its whole
@@ -270,8 +270,8 @@ impl ProxyUpdater {
         }
 
         // The proxy must receive new intentions, so `overdraw` lets the agent exceed its memory
-        // budget by up to a quarter. If even that is not enough, the proxy is told to deny all
-        // callers instead.
+        // budget by up to a quarter. If even that is not enough, the proxy gets a rule that denies
+        // all callers instead.
         let has_room = memory.overdraw(self.bytes());
         if !has_room {
             self.deny_all_callers(effects, memory);
@@ -649,8 +649,8 @@ impl ProxyUpdater {
     /// proxy already has it.
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
-            // The agent has not computed a configuration for the proxy yet. The proxy must still be
-            // told if it was deregistered, because it may be running with a configuration from
+            // The agent has not computed a configuration for the proxy yet. The proxy must still
+            // learn that it was deregistered, because it may be running with a configuration from
             // before it reconnected.
             if self.status.is_deregistered && !self.has_announced_deregistration {
                 self.has_announced_deregistration = true;

@@ -46,9 +46,9 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
     /// True if this plan is only an update of the proxy's intentions. The proxy applies them, and
-    /// keeps all its other settings. The agent sends such a plan when it is short of memory or the
-    /// proxy's ACL token is revoked, because the proxy must still stop callers that a new intention
-    /// denies.
+    /// keeps all its other settings. The agent may send such a plan when it is short of memory or
+    /// the proxy's ACL token is revoked, because the proxy must still stop callers that a new
+    /// intention denies.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is deregistered from its agent. The proxy then stops accepting incoming

@@ -10,9 +10,10 @@ pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 
 /// The version of the format in which Consul's agents encode an event's payload.
 const VERSION: u8 = 1;
-/// Tribune sends a user event twice: once in its own format, and once in Consul's. It adds this key
-/// to the MessagePack payload of the Consul version, so that Tribune's agents can ignore that
-/// duplicate. Consul's agents do not know the key, and skip it.
+/// If the pool contains Consul agents, Tribune sends a user event twice: once in its own format,
+/// and once in Consul's. This key in the MessagePack payload marks the Consul version as a
+/// duplicate, so that Tribune's agents can ignore it. Consul's agents do not know the key, and skip
+/// it.
 const IS_COPY_KEY: &str = "tribune";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -81,8 +81,8 @@ fn customization_hash(overrides: &ChainOverrides) -> String {
         return String::new();
     }
     // In Go's `hashstructure`, the hash of a struct is the hash of its type's name, XORed with the
-    // hash of each field. The struct that holds the three overrides is anonymous, so its name is
-    // empty.
+    // hash of each field. For the outer struct, which holds the three overrides, the name is hashed
+    // as an empty string.
     let mode = fnv1(overrides.mesh_gateway.mode.as_str().as_bytes());
     let gateway = fnv1(b"MeshGatewayConfig") ^ hash_field(b"Mode", mode);
     let protocol = fnv1(overrides.protocol.as_str().as_bytes());

@@ -88,8 +88,8 @@ pub fn without_deleted(
 
     // If no intention was removed, this function must return exactly `entry`, or replication would
     // see a change where there is none. `entry_of` builds the result, and reuses the entry in the
-    // field `source` if that entry has the right intentions. Its bytes could differ from those of
-    // `entry`, so leave `source` empty unless something has changed.
+    // field `source` if that entry has the right intentions. That entry could be encoded
+    // differently from `entry`, so leave `source` empty unless something has changed.
     let has_changed = kept.len() < count_before;
     let versions = Versions {
         copy: Some(entry),

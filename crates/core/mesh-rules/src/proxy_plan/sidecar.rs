@@ -38,8 +38,7 @@ pub enum ClosedUpstream {
 /// paths and upstreams.
 ///
 /// The configuration has a memory limit. Exposed paths that do not fit are left out, and
-/// `Builder::finish` adds a warning about that. The inbound listener is added without checking the
-/// limit, so it is never left out.
+/// `Builder::finish` adds a warning about that. The inbound listener is exempt from the limit.
 pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     let registration = builder.registration;
     builder.plan.identities.push(registration.service.clone());
