@@ -557,9 +557,9 @@ fn store_initial_selection(known: &watch::Sender<KnownInstances>, empty: &Arc<Se
     });
 }
 
-/// Returns those of `nodes` that are missing from the catalog. Their agents may only be restarting,
-/// so the caller keeps using their instances for a while. A node whose lookup fails gets the same
-/// benefit of the doubt, and is returned too.
+/// Returns the names in `nodes` that are missing from the catalog. Their agents may only be
+/// restarting, so the caller keeps using their instances for a while. A node whose lookup fails
+/// gets the same benefit of the doubt, and is returned too.
 async fn nodes_not_in_catalog(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut absent = BTreeSet::new();
     for name in nodes {

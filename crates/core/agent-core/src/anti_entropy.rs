@@ -85,8 +85,8 @@ pub(crate) struct AntiEntropy {
     /// True if the agent must read the catalog before its next write, and write only what differs.
     ///
     /// For example, this is set after loading configuration files, because most of their services
-    /// are usually in the catalog already. It is also set on registering a service with
-    /// `enable_tag_override`, so that its tags in the catalog are not overwritten.
+    /// are usually in the catalog already. It is also set on restoring a service with
+    /// `enable_tag_override` from disk, so that its tags in the catalog are not overwritten.
     pub reads_first: bool,
     /// The address of another live agent that uses this agent's node name, and possibly its node id
     /// too.
@@ -569,7 +569,8 @@ fn node_is_synced(own_node: &NodeRow, in_catalog: &NodeRow) -> bool {
 }
 
 /// Compares the agent's services with the catalog, and adds those that differ to `differs`. For a
-/// service with `enable_tag_override`, the agent copies the tags from the catalog before comparing.
+/// service with `enable_tag_override`, the agent first copies the tags from the catalog, unless the
+/// service has new tags that are yet to be written.
 fn compare_services(
     state: &mut State,
     snapshot: &CatalogSnapshot,

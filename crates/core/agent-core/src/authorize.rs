@@ -76,7 +76,7 @@ pub(crate) fn authorize(
 }
 
 /// Requires write permission for the service with this id, or for the node if the id is empty. An
-/// unknown id needs no permission, because there is no service to protect.
+/// unknown id normally needs no permission, because there is no service to protect.
 fn require_service_write(
     state: &State,
     permissions: &Permissions,

@@ -120,9 +120,9 @@ struct Journal {
     /// The gossip key with which Consul's servers start. `None` if the pool has no encryption.
     temporary_key: Option<String>,
     gossip_port: u16,
-    /// The wall-clock time at which the agents were told that the original Consul servers had
-    /// stopped. `migrate back` has those servers restarted with a different gossip port, which
-    /// agents accept only after a delay. It counts that delay from this time.
+    /// The wall-clock time at which Tribune announced to the agents that the original Consul
+    /// servers had stopped. `migrate back` has those servers restarted with a different gossip
+    /// port, which agents accept only after a delay. It counts that delay from this time.
     stopped_ms: u64,
     /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
     /// system.
@@ -643,9 +643,9 @@ async fn add_unchecked_servers(
     Ok(())
 }
 
-/// Returns those of `servers` that the gossip pool does not list, not even as failed. If one of
-/// these names appears in the pool later, the caller knows that the server has joined. A name that
-/// is already listed proves nothing, because it may be left over from before the migration to
+/// Returns the entries of `servers` that the gossip pool does not list, not even as failed. If one
+/// of these names appears in the pool later, the caller knows that the server has joined. A name
+/// that is already listed proves nothing, because it may be left over from before the migration to
 /// Tribune.
 fn not_in_pool(servers: &Servers, report: &ModeReport) -> Servers {
     let mut absent = servers.clone();

@@ -25,8 +25,8 @@ const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
-/// The longest write outage that is not reported as a problem. Vault and Patroni give up their
-/// locks after about this long.
+/// A write outage that is longer than this is reported as a problem. Vault and Patroni give up
+/// their locks after about this long.
 const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
 const LEAVE_WARNING: &str = "A server that leaves as it stops shrinks the quorum, and `run` then \
@@ -355,8 +355,8 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
             seconds(gap)
         )));
     }
-    // Holders renew a session after half of its TTL, so only the other half may be left when writes
-    // begin to fail.
+    // Holders usually renew a session after half of its TTL, so only the other half may be left
+    // when writes begin to fail.
     let sessions_at_risk: Vec<_> = usage
         .session_ttls
         .iter()

@@ -82,8 +82,9 @@ enum RequestError {
     NoServer(Error),
 }
 
-/// At the end of a migration, waits until every Consul client agent has made a successful request
-/// to Tribune's servers.
+/// At the end of a migration, waits until Consul's client agents have each made a successful
+/// request to Tribune's servers. Agents that have left, or that now run Tribune, are not waited
+/// for.
 ///
 /// `alive_before` names the client agents that were alive before the migration began to stop
 /// Consul's servers. `entry` is the client for the agent at `-http-addr`.

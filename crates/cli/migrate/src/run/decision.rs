@@ -231,9 +231,9 @@ pub(super) fn check_undo(
     if stage == Stage::Complete || tribune_has_served {
         return Err(Halt::HasServed);
     }
-    // At `Stage::Switching`, Tribune may already have been told to accept writes, which an undo
-    // would lose. So require proof that its mode has not changed since the migration began. Only a
-    // server with a leader can prove that, because others may be out of date.
+    // At `Stage::Switching`, Tribune may already have begun to accept writes, which an undo would
+    // lose. So require proof that its mode has not changed since the migration began. Only a server
+    // with a leader can prove that, because others may be out of date.
     let is_mode_unchanged = |report: &ModeReport| report.has_leader && report.index == mode_index;
     if stage == Stage::Switching && !report.is_some_and(is_mode_unchanged) {
         return Err(Halt::MayHaveServed);
@@ -326,8 +326,8 @@ fn is_snapshot_outdated(saved: &Saved, progress: &Progress, facts: &Facts) -> bo
         return true;
     }
     // Keep the snapshot if Consul's leader does not answer, because this command may have stopped
-    // that leader itself. Keeping it is safe: Tribune is told to serve only with a snapshot that
-    // was found to be complete just before the leader's stop.
+    // that leader itself. Keeping it is safe: we let Tribune serve only with a snapshot that was
+    // found to be complete just before the leader's stop.
     let Some(raft) = &facts.raft else {
         return false;
     };

@@ -174,8 +174,8 @@ impl<'a> Driver<'a> {
         Ok(facts)
     }
 
-    /// Returns those of the `stopped` Consul servers whose stop Tribune has not yet announced by
-    /// gossip. Client agents may still send requests to those servers.
+    /// Returns the Consul servers in `stopped` whose stop Tribune has not yet announced by gossip.
+    /// Client agents may still send requests to those servers.
     fn unannounced_stops(&mut self, mut stopped: Vec<String>) -> Vec<String> {
         // Forget a server that is no longer known to be stopped, so that its next stop is announced
         // to the agents again.
@@ -232,7 +232,7 @@ impl<'a> Driver<'a> {
                 self.set_stage(Stage::Switching)?;
                 // Tribune refuses to serve while a Consul server seems to run, so tell it which
                 // ones have stopped. Include those that the operator has listed with `-stopped`,
-                // because this command does not probe servers that had failed before the migration.
+                // because `facts` does not cover servers that had failed before the migration.
                 let stopped =
                     [facts.with(Liveness::Stopped), self.declared_stopped.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)

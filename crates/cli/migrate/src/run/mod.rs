@@ -292,7 +292,7 @@ async fn refuse_if_tribune_may_have_served(
     tribune: &Tribune,
 ) -> Result<(), Failure> {
     // If Tribune does not answer, print the error but do not fail yet. The migration's saved
-    // progress may show that Tribune was never told to accept writes, and then it is still safe to
+    // progress may show that we never asked Tribune to accept writes, and then it is still safe to
     // return to Consul.
     let report = tribune.report().await;
     if let Err(failure) = &report

@@ -134,8 +134,9 @@ impl<Task> DnsMemory<Task> {
         }
 
         // The token's permissions are cached with a TTL, and the background task looks them up
-        // again each time its blocking query returns. Let the query block for at most half of that
-        // TTL, so that the next lookup comes before the cached permissions expire.
+        // again each time its blocking query returns. Let the query block for half of that TTL,
+        // within fixed limits, so that the next lookup normally comes before the cached permissions
+        // expire.
         let wait = cache.permissions.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
         let followed = FollowedQuery {
             answer: None,
