@@ -186,9 +186,6 @@ pub struct Declarations {
 }
 
 /// A service from a configuration file, with its position in that file for error messages.
-///
-/// There is no similar type for checks that are defined outside a service. Their error messages
-/// must match Consul's, which give no position.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {

@@ -85,8 +85,9 @@ pub struct AgentCore {
 /// What must be written to the catalog and to disk before the agent answers a request.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
-    /// The position that the request's changes have in the queue of catalog writes. The agent
-    /// answers the request only after all writes up to this position have succeeded or failed.
+    /// The position that the request's changes have in the queue of catalog writes. The reply waits
+    /// until all writes up to this position have finished. `None` if the reply need not wait, or if
+    /// the catalog cannot be written at the moment.
     catalog_position: Option<anti_entropy::QueuePosition>,
     /// The request's changes are on disk once the journal's count of saved changes reaches this
     /// value. `None` if the reply need not wait for the disk.
@@ -205,8 +206,8 @@ impl AgentCore {
         catalog_tokens::registrations(&self.state)
     }
 
-    /// True while the agent's node, or one of its services or checks, cannot be written to the
-    /// catalog because ACLs deny it.
+    /// True while the agent keeps retrying a catalog write that ACLs have denied, whether of its
+    /// node, a service or a check.
     pub fn has_denied_items(&self) -> bool {
         !self.state.tokens.denied.is_empty()
     }

@@ -36,7 +36,8 @@ pub(crate) fn follow(state: &mut State) {
         return;
     }
     // An empty service id in `aliases.due` means that a node-level check of this agent has changed.
-    // Node-level checks count towards the status of every alias check, so recompute them all.
+    // Node-level checks count towards the status of the alias checks of local services, so
+    // recompute them all.
     let has_node_changed = aliases.due.iter().any(ServiceId::is_empty);
     if has_node_changed {
         let all_targets = aliases.of.iter().map(|(target, _)| target.clone());

@@ -60,9 +60,9 @@ pub(crate) enum Inheritance {
     /// catalog, because they would otherwise start as critical.
     AwaitsCatalog(SortedSet<CheckId>),
     /// The agent has read the catalog, but found no status there for some of its checks. The set
-    /// holds the ids of those checks. The agent delays all its catalog writes until each of those
-    /// checks has run once. Otherwise it would report them as critical merely because they have not
-    /// run yet.
+    /// holds the ids of those checks, except for TTL checks, which the agent cannot run. For a
+    /// limited time, the agent delays its catalog writes until each check in the set has run once.
+    /// Otherwise it would report them as critical merely because they have not run yet.
     AwaitsResults(SortedSet<CheckId>),
 }
 

@@ -88,8 +88,8 @@ impl CheckTable {
         self.by_service.remove(&(service.clone(), id.clone()));
         // Removing a check can change the health of its service. Alias checks copy that health, so
         // schedule the alias checks of this service for recomputation. If the removed check
-        // belonged to the node, `service` is the empty id. That schedules all alias checks, as it
-        // should, because the node's health affects every one of them.
+        // belonged to the node, `service` is the empty id. That schedules the alias checks of all
+        // local services, because they include the node's health.
         //
         // When a check is added, `State::check_changed` does the same scheduling.
         self.aliases.due.insert(service);

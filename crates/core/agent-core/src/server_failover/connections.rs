@@ -66,7 +66,7 @@ pub(super) struct Connections {
     replaced: SortedMap<ConnectionId, SocketAddr>,
     /// When the agent next dials a server. While it is looking for a working server, that is at
     /// once, or after `backoff` if all servers have failed. While it has a working server, it still
-    /// picks a server anew after a few minutes, so that agents stay spread over all servers.
+    /// picks a server again after a few minutes, so that agents stay spread over all servers.
     next_dial_at: Duration,
     /// The current backoff: how long to wait before dialling again if every server has failed.
     backoff: Duration,

@@ -674,7 +674,7 @@ impl<W> ServerRequests<W> {
             return;
         };
         // Writes are numbered in order. All writes up to and including this number are finished, so
-        // the server is told that the agent will not ask for their results again.
+        // let the server know that the agent will not ask for their results again.
         let answered_up_to = self
             .writes
             .first()
