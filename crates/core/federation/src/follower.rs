@@ -341,7 +341,8 @@ impl Follower {
         let revision = match self.stream(context) {
             Some(stream) => stream.revision,
             None => match &self.scope {
-                // Both are ACL data: `Access` includes the global tokens, and `Policies` does not.
+                // `Access` and `Policies` are both ACL data. Only `Access` includes the global
+                // tokens.
                 CopyScope::Access | CopyScope::Policies => view.acl().index(),
                 CopyScope::Entries => view.entries().indexes.all,
                 CopyScope::Keys(prefix) => kv::list_index(view.kv(), prefix),

@@ -202,8 +202,8 @@ pub fn is_planned(context: ServerContext<'_>, peers: &[Peer]) -> bool {
 /// Returns the other datacenters that may have newer data than this one, which is about to become
 /// the primary.
 ///
-/// The list is empty if the current primary is reachable. It has the newest data, and hands that
-/// data over during the promotion.
+/// The list is empty if the current primary is reachable and still acts as the primary. It has the
+/// newest data, and hands that data over during the promotion.
 pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
     if context.is_primary() || is_planned(context, peers) {
         return Vec::new();

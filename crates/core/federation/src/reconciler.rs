@@ -55,7 +55,7 @@ pub struct OwnershipReconciler {
     /// not asked since it started.
     surveyed_at: Option<Duration>,
     /// How long to wait before asking the other datacenters again who the primary is. The wait
-    /// doubles each time.
+    /// normally doubles each time, up to `SURVEY_PAUSE_MAX`.
     survey_pause: Duration,
     /// The announcement of a new primary that the last survey of the other datacenters found, if
     /// any.

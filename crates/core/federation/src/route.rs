@@ -68,8 +68,8 @@ pub fn route(
     // The first matching arm wins: bootstraps, a server's own tokens, secondaries that replicate no
     // ACLs, global objects, and finally local ones.
     match acl_command {
-        // A promotion has moved the primary away from the datacenter that `primary_datacenter`
-        // names. So this refusal names the actual primary, and not that outdated setting.
+        // The primary is not the datacenter that `primary_datacenter` names, normally because of a
+        // promotion. So this refusal names the actual primary, and not the setting.
         AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
             refuse(format!(
                 "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
@@ -95,8 +95,8 @@ pub fn route(
         _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
         write if write.is_global(context.view.acl()) => Route::Primary,
-        // Global objects were routed above, so this token is local to this datacenter. A secondary
-        // allows local tokens only if `acl.enable_token_replication` is on.
+        // Global objects were routed above, so this token is local to this datacenter. Clients may
+        // create local tokens here only if token replication is on.
         AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }

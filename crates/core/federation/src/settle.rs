@@ -390,8 +390,8 @@ fn deleted_link(
 }
 
 /// Returns our own version of a row that has a replication conflict, or `None` if we deleted the
-/// row. If replication has overwritten our version, it is taken from `conflict`, where it was
-/// saved.
+/// row or never had it. If replication has overwritten our version, it is taken from `conflict`,
+/// where it was saved.
 fn local_version(
     context: ServerContext<'_>,
     id: &RowId,

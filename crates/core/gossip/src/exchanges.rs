@@ -313,8 +313,8 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
 }
 
 /// Handles a TCP request, and returns its encoded reply, or `None` if it gets none. The error is
-/// for a request that cannot be decrypted or decoded. Refusing a valid request is an ordinary
-/// reply.
+/// for an invalid request, such as one that cannot be decrypted or decoded. Refusing a valid
+/// request is an ordinary reply.
 fn answer(state: &mut State, bytes: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
     let is_request = true;
     let message = state.envelope.open_stream(bytes, is_request)?.into_owned();

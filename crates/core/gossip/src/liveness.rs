@@ -296,7 +296,8 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
     declare_suspect_dead(state, &accusation, is_confirmed);
 }
 
-/// Declares a suspect dead. The pool is told so only if another node has confirmed the suspicion.
+/// Declares a suspect dead. The dead message is broadcast only if another node has confirmed the
+/// suspicion.
 fn declare_suspect_dead(state: &mut State, accusation: &Accusation<'_>, is_confirmed: bool) {
     on_dead(state, accusation);
     // The node may have restarted at a new address while we suspected it. `on_dead` then accepts
@@ -388,13 +389,13 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     }
     let is_already_refuted = is_later(state.local.incarnation, accusation.incarnation);
     if is_already_refuted {
-        // The accuser has missed the alive message with which we refuted this claim, so broadcast
-        // it again.
+        // The accuser has probably missed the alive message with which we refuted this claim, so
+        // broadcast it again.
         return announce(state);
     }
     // An accusation from another node suggests that we are slow, so raise our awareness score,
-    // which gives our own probes more time. One in our own name dates from before a restart, for
-    // example from leaving the pool.
+    // which gives our own probes more time. Skip that for an accusation in our own name. It may
+    // date from before a restart, or stem from merging another node's member list.
     if *accusation.from != *state.local.name {
         state.change_awareness(1);
         state.notice(Notice::Accused {

@@ -61,8 +61,8 @@ const RECENT_MESSAGES_MAX: usize = 4096;
 /// centuries to send this many messages.
 const AHEAD_MAX: u64 = 1 << 32;
 
-/// The step from one leave intent's Lamport time to the next. Leave intents have odd times and
-/// join intents even ones, so adding 1 would give the time of a join.
+/// The step from one leave intent's Lamport time to the next. Tribune gives leave intents odd times
+/// and join intents even ones, so adding 1 would give the time of a join.
 const LEAVE_TIME_STEP: LamportTime = 2;
 
 /// The Lamport time of a member about which no intent is known. Every intent is later.
@@ -451,9 +451,9 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     // below the comparison of Lamport times, which discards our own intents when gossip brings them
     // back. Otherwise each of those would make us broadcast another, without end.
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // Another node has sent this intent on our behalf, because it thinks that some members
-        // still list us as left. Broadcast our own instead, whose later Lamport time also overrides
-        // the leave intents that we have seen since.
+        // This intent is newer than our own. For example, another node may have sent it on our
+        // behalf, because some members still list us as left. Broadcast our own instead, whose
+        // later Lamport time also overrides the leave intents that we have seen since.
         spread_join_intent(state);
         return false;
     }
