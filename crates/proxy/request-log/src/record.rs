@@ -144,7 +144,7 @@ impl Record {
     }
 
     /// Records the status and the time of the response, and adds the `X-Request-Id` header if the
-    /// request has an id. If the proxy has generated the response itself, `problem` says why.
+    /// request has an id. If the proxy has generated an error response itself, `problem` says why.
     /// Otherwise it is empty.
     pub fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.response.set(Some((status, self.began.elapsed())));

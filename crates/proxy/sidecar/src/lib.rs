@@ -311,7 +311,7 @@ impl Sidecar {
     }
 
     /// Updates the backends and the ports to match `self.plan`. Open connections stay, unless an
-    /// intention now denies them.
+    /// intention now denies them or their port has left the plan.
     fn apply(&mut self) {
         if self.is_ending() {
             self.drain_all_listeners();

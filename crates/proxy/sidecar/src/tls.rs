@@ -48,8 +48,8 @@ pub struct Identity {
     pub(crate) trust_domain: String,
     /// The service's current certificate and key, which a renewal replaces in place.
     own: Arc<OwnCertificate>,
-    /// The trusted CA roots. Each open connection watches them, and closes if the peer's
-    /// certificate no longer chains to one of them.
+    /// The trusted CA roots. Each open connection with a peer in the mesh watches them, and closes
+    /// if the peer's certificate no longer chains to one of them.
     roots: watch::Sender<RootCertStore>,
 }
 
@@ -247,9 +247,9 @@ impl Identity {
     /// Connects to the mesh proxy at `address`, and checks that it presents a valid certificate for
     /// `service`, as a real client of that service would.
     ///
-    /// If `server_name` is the special name `APPLICATION_PROBE`, the proxy completes the handshake
-    /// only if its application accepts connections. The result `Probe::Closed` then means that the
-    /// application is down.
+    /// If `server_name` is the special name `APPLICATION_PROBE`, a sidecar completes the handshake
+    /// only if its application accepts connections. The result `Probe::Closed` then normally means
+    /// that the application is down.
     pub async fn probe(self: &Arc<Self>, address: &str, service: &str, server_name: &str) -> Probe {
         let expected = Expected {
             service: watch::Sender::new(service.to_owned()),

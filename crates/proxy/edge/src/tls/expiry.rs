@@ -10,8 +10,8 @@ use tribune_base::clock::wall_ms;
 use tribune_pki::CertificateInfo;
 
 /// Returns the `Lifetime` of a TLS connection, which is closed when the peer's leaf certificate
-/// expires. Halfway between now and that expiry, the connection stops taking new requests, so that
-/// the open ones can finish.
+/// expires. The connection normally stops taking new requests halfway between now and that expiry,
+/// so that the open ones can finish.
 ///
 /// Call this at the end of the handshake. From then on, only the monotonic clock counts, so a wall
 /// clock that jumps closes no connection.

@@ -53,7 +53,7 @@ impl Handshake {
     /// browser then opens a new connection, and reaches that route.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let request_host = host::name(wanted.server_name.unwrap_or_default());
-        // A client that sent no server name is not told to reconnect. It would send none on a new
+        // Do not ask a client that sent no server name to reconnect. It would send none on a new
         // connection either, and so would end up here again.
         let is_other_host = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(request_host);
@@ -99,9 +99,9 @@ pub(crate) fn check_client(
     }
     match handshake {
         // The route needs a client certificate, but this connection's TLS handshake did not ask for
-        // one, because it was made for another host. Status 421 makes the client open a new
-        // connection for the right host, whose handshake will ask. That does not help a client that
-        // sends no server name in its handshakes, so such a client gets a 403.
+        // one, for example because it was made for another host. Status 421 makes the client open a
+        // new connection for the right host, whose handshake will ask. That does not help a client
+        // that sends no server name in its handshakes, so such a client gets a 403.
         Some(handshake)
             if !handshake.was_certificate_requested && !handshake.server_name.is_empty() =>
         {
