@@ -227,7 +227,7 @@ async fn forward_updates(
 /// subscription ends.
 ///
 /// If a configuration exceeds the memory budget, the proxy gets only its intentions. Once the whole
-/// configuration fits again, this function returns early, so that the caller subscribes anew and
+/// configuration fits again, this function returns early, so that the caller subscribes again and
 /// receives all of it.
 async fn forward_subscription(
     api: &Api,

@@ -104,8 +104,8 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
-/// Adds the fingerprints of all tokens that the leader knows to be in use. Besides those of agents,
-/// they include the tokens with which other datacenters replicate from this one.
+/// Adds the fingerprints of all tokens that the leader knows to be in use. These are the agents'
+/// tokens, and the tokens with which other datacenters replicate from this one.
 async fn add_tokens_known_to_leader(
     cluster: &dyn Cluster,
     caller: &Caller,

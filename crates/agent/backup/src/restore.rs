@@ -120,7 +120,8 @@ impl CheckedArchive {
                 .keep_keys(&prefix.to_string(), sorter.non_acl_row_count)
                 .map_err(io::Error::other)?,
         }
-        // These scopes carry the index at which the backup was saved, which is known only now.
+        // The scopes `All` and `Acl` carry the index at which the backup was saved, which is known
+        // only now.
         if let RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) = &mut scope {
             *saved_at = Index(report.index);
         }

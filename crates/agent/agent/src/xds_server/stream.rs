@@ -399,7 +399,8 @@ async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), St
 }
 
 /// Ends a gRPC call with `status`: in the trailers if the response has begun, and otherwise in the
-/// headers. Errors are ignored, because sending fails only if the client has disconnected.
+/// headers. Errors are ignored, because they normally mean that the client has disconnected or
+/// cancelled the call.
 fn send_final_status(
     status: &Status,
     sender: Option<SendStream<Bytes>>,

@@ -254,7 +254,7 @@ impl MeshRecords {
 }
 
 /// Combines the intentions of one destination into the row of a `service-intentions` entry. A row
-/// has only one pair of Raft indexes, so it gets those of the first intention.
+/// has only one pair of Raft indexes, so it gets the first intention's indexes.
 fn intentions_row(intentions: Vec<ApiIntention>) -> Row {
     let first = intentions.first().cloned().unwrap_or_default();
     let indexes = Indexes {
@@ -414,8 +414,8 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
 /// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
 fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
     // This function writes the root's key and certificate to the settings `PrivateKey` and
-    // `RootCert`. `added_by_tribune` names those of the two that did not come from the operator, so
-    // that an import can remove them again.
+    // `RootCert`. If either did not come from the operator, `added_by_tribune` names it, so that an
+    // import can remove it again.
     //
     // If the operator has set `PrivateKey` but no `RootCert`, both count as added, because the
     // root's key overwrites the operator's below.

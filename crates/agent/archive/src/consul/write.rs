@@ -29,8 +29,8 @@ use crate::{ArchiveWriter, Meta, Row, to_json};
 /// returns could go backwards after the archive is restored.
 ///
 /// The last name is not a table, but Consul's counter for certificate serial numbers. The archive's
-/// index is a safe value for it: each certificate uses up one Raft index, so all serial numbers
-/// issued so far are lower.
+/// index is a safe value for it: Consul uses up one Raft index for each certificate, so the serial
+/// numbers that Consul has issued so far are lower.
 const INDEX_ROWS: [&str; 15] = [
     "kvs",
     "nodes",

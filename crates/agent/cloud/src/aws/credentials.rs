@@ -104,7 +104,7 @@ struct Sources<'a> {
 /// The keys at the end of a chain of AWS profiles, with which the chain's roles are assumed.
 enum BaseKeys {
     Found(Keys),
-    /// The keys of the container's IAM role, or else those of the EC2 instance's role.
+    /// The keys of the container's IAM role, or else the keys of the EC2 instance's role.
     AskMetadataService,
 }
 
