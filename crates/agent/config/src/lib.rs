@@ -199,8 +199,8 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let warnings = findings.finish()?;
 
     // Collect the keys that are set but that Tribune does not implement, in order to warn about
-    // them. Skip a key whose value is empty, is the default or turns the feature off, because
-    // ignoring that value does no harm.
+    // them. Skip a key whose value is empty, is the default or turns a port off, because ignoring
+    // that value does no harm.
     let unused = settings
         .rows()
         .filter(|(row, value)| !row.used && row.asks_for_change(value))

@@ -33,8 +33,8 @@ use crate::{Context, Peer};
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
 /// How long the server holds back a call while the cluster is in standby (refusing writes), in the
 /// hope that the standby ends. After that the call fails, and the agent tries another server. The
-/// time is short because a Consul agent retries a call for only 7 seconds, and may have to try all
-/// of its servers in that time.
+/// time is short because a Consul agent by default retries a call for only 7 seconds, and may have
+/// to try all of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause before retrying a write that was refused because the cluster is in standby.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -74,8 +74,8 @@ struct Staged {
 impl Block {
     pub fn new(settings: SyncSettings, fetch: Fetch) -> Block {
         let (folder, file_name) = split_destination(&settings);
-        // A leftover staging directory means that an earlier process stopped in the middle of an
-        // update. It may have replaced files without running the reload command.
+        // A leftover staging directory normally means that an earlier process stopped in the middle
+        // of an update. That process may have replaced files without running the reload command.
         let owes_reload = has_staging(folder, &hidden_file_suffix(file_name));
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);

@@ -50,7 +50,7 @@ pub fn select(
     // For the properties `network` and `rfc`, an argument such as `a|b` yields two entries in
     // `tests`, while other properties yield a single one. Each test filters the whole list of
     // addresses, and the results are concatenated. So `include` returns the matches of `a` before
-    // those of `b`, and `exclude` drops an address only if it matches both.
+    // the matches of `b`, and `exclude` drops an address only if it matches both.
     let selected = tests
         .iter()
         .flat_map(|test| addresses.iter().filter(|entry| test(entry) == includes));

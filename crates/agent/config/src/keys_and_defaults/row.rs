@@ -117,8 +117,8 @@ impl Row {
     }
 
     /// For a key that Tribune accepts but does not implement, returns true if `value` deserves a
-    /// warning. No warning is needed for the default value, an empty value, or a value that turns
-    /// the feature off.
+    /// warning. No warning is needed for the default value, an empty value, or a negative port
+    /// number, which turns the port off.
     pub fn asks_for_change(&self, value: &Json) -> bool {
         let default = match parse(self.kind, self.default) {
             Ok(Some(default)) => default,
@@ -172,7 +172,7 @@ impl Row {
     }
 
     /// Marks a key as having no effect, although its value is stored in a struct field for display.
-    /// The agent warns that the key has no effect if it is set.
+    /// The agent normally warns if the key is set to a value other than its default.
     pub(super) const fn no_effect(self) -> Row {
         Row {
             used: false,

@@ -227,7 +227,7 @@ fn check_server(config: &RuntimeConfig, settings: &Settings, host: Host, finding
     certificates::between_agents(config, settings, needs_others, findings);
 }
 
-/// Warns if a server that is told to join `target` would start a cluster of its own.
+/// Warns if a server that is configured to join `target` would start a cluster of its own.
 fn warn_if_bootstrapping(role: &RoleConfig, target: &str, findings: &mut Findings) {
     let mut bootstrap_keys = Vec::new();
     if role.bootstrap {

@@ -512,7 +512,7 @@ impl Finder<'_> {
     }
 
     /// Returns the CNAME record and target records of the first alias whose data can be fetched, or
-    /// else those of the last alias that was tried. Each alias comes with the node that it is
+    /// else the records of the last alias that was tried. Each alias comes with the node that it is
     /// registered on. `findings.has_failed` must be false when this is called.
     fn first_reachable_alias(
         &mut self,

@@ -56,7 +56,7 @@ impl Ledger {
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json_marker = if is_template { '#' } else { '/' };
         let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
-        // What was recorded for another KV prefix does not apply, so start afresh in that case.
+        // What was recorded for another KV prefix does not apply, so ignore it.
         let stored = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|ledger| ledger.prefix == prefix);
