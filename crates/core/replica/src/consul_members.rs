@@ -163,7 +163,7 @@ impl PoolCensus {
 /// mode:
 ///
 /// - `None`: no mode was ever set.
-/// - `Serving`: the cluster was told to work normally.
+/// - `Serving`: the cluster was set to work normally.
 /// - `Standby`: writes are paused.
 /// - `Withdrawn`: writes are paused, and the cluster hides from Consul's agents. This is the mode
 ///   both while it waits to take over from Consul, and after a rollback to Consul.
@@ -182,8 +182,8 @@ impl PoolCensus {
 /// | `Withdrawn` | no             | yes        | no                              |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServingPolicy {
-    /// Whether the cluster was told to serve normally or to stand by and refuse writes. `None` if
-    /// it was never told either, as before any migration. It then serves normally.
+    /// Whether the cluster was set to serve normally or to stand by and refuse writes. `None` if no
+    /// mode was ever set, as before any migration. The cluster then serves normally.
     pub mode: Option<Mode>,
     pub consul_quorum: ConsulQuorum,
 }
@@ -202,12 +202,13 @@ impl ServingPolicy {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
 
-    /// True once this cluster has taken over from Consul in a migration. Consul servers that are
-    /// started again on their former machines must then be kept out of the gossip pool.
+    /// True if the cluster's mode suggests that it has taken over from Consul in a migration.
+    /// Consul servers that are started again on their former machines must then be kept out of the
+    /// gossip pool.
     ///
-    /// `mode` is `None` in a cluster that has never begun a migration, and `Withdrawn` before the
-    /// takeover or after a rollback. The takeover sets it to `Serving`. `Standby`, which pauses
-    /// writes, counts as well, because a withdrawn cluster can reach it only by way of `Serving`.
+    /// `mode` is `None` until a mode is first set, and `Withdrawn` before the takeover or after a
+    /// rollback. The takeover sets it to `Serving`. `Standby`, which pauses writes, counts as well,
+    /// because a withdrawn cluster can reach it only by way of `Serving`.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
@@ -263,9 +264,9 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
 /// Consul's agents send it their requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
-    /// The mode that a migration has set: the cluster accepts writes (`Serving`), refuses them
-    /// (`Standby`), or refuses them and hides from Consul's agents (`Withdrawn`). `None` if no mode
-    /// was ever set.
+    /// The cluster's mode, which a migration normally sets: the cluster accepts writes (`Serving`),
+    /// refuses them (`Standby`), or refuses them and hides from Consul's agents (`Withdrawn`).
+    /// `None` if no mode was ever set.
     pub mode: Option<Mode>,
     /// True once this server has caught up with the leader's log. Until then, it may not know that
     /// an operator has begun or reversed a migration from Consul, so the `mode` field may be

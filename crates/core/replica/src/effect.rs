@@ -101,8 +101,9 @@ pub enum ConfirmedRead {
     State(u64),
     /// The answer of the leader, as [`tribune_state::codec::encode_answer`] writes it.
     Answer(Bytes),
-    /// This server forwarded the read to the leader, but the leader could not return a result.
-    /// Either the result is too large, or the leader runs a different version of Tribune.
+    /// This server forwarded the read to the leader, but the leader could not return a result. For
+    /// example, the caller lacks permission, the result is too large, or the leader's version of
+    /// Tribune cannot decode the query.
     NoAnswer,
 }
 
@@ -225,7 +226,7 @@ impl Role {
     }
 
     /// Client agents regularly ask a server for its status. Returns true if that status has changed
-    /// since `before` in a way that they must be told about at once.
+    /// since `before` in a way that they must learn of at once.
     ///
     /// That is the case if the leader has changed. It is also the case if this server has just
     /// caught up with the Raft log, because it may only then have learned the leader's address.

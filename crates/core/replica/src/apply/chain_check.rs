@@ -39,7 +39,7 @@ pub(crate) struct ChainCheck {
     /// `received_hash`. Hashes are comparable only at the same log index, so this one is taken at
     /// the index that the leader's heartbeat names.
     follower_hash: Option<StateHash>,
-    /// On the leader, the current round of comparing its state hash with those of the followers.
+    /// On the leader, the current round of comparing its state hash with the followers' hashes.
     round: Option<Round>,
     /// On the leader, the state hash that each follower has reported for the log index in `round`,
     /// by Raft id.

@@ -155,9 +155,9 @@ impl Tail {
 
     /// True if the oldest entry in memory should be removed.
     fn should_trim(&self, bytes_max: usize, replicated: u64) -> bool {
-        // Never keep log entry 1 in memory, so that Raft has to send each new server a snapshot.
-        // The log alone would not be enough, because it does not record the cluster's initial
-        // members.
+        // Remove log entry 1 from memory as soon as it is applied, so that Raft has to send each
+        // new server a snapshot. The log alone would not be enough, because it does not record the
+        // cluster's initial members.
         if self.before_index == 0 {
             return true;
         }

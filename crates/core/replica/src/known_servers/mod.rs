@@ -48,7 +48,7 @@ const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 /// - `met`: which cluster does the server say that it belongs to?
 /// - `processes`: which process may use the server's Raft id, and when was it last heard?
 /// - `introductions`: where can an accepted server be reached, and does it want to join?
-/// - `refused`: which servers must be told that they may not join?
+/// - `refused`: which servers were not allowed to join, and why?
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
     /// The message in which this server describes itself to other servers. `None` in tests whose
@@ -60,8 +60,8 @@ pub(crate) struct Membership {
     /// The servers that were recently not allowed to join the cluster.
     pub refused: RefusedServers,
     /// The last `Hello` message that each server has sent directly, used to recognize servers of
-    /// other clusters and ignore their Raft messages. Unlike `introductions`, this never expires,
-    /// and includes servers that were not allowed to join.
+    /// other clusters and ignore their Raft messages. Unlike `introductions`, this has no time
+    /// limit, and includes servers that were not allowed to join.
     pub met: MetServers,
     /// Tracks which process may send messages under each Raft id. Two processes use the same id if
     /// a data directory was copied.
@@ -69,7 +69,7 @@ pub(crate) struct Membership {
     /// The reason that another server last gave for refusing to let this server into the cluster,
     /// if any.
     pub refused_by: Option<Refusal>,
-    /// When this server was last told that it is not allowed to join the cluster. The reason is in
+    /// When another server last refused to let this server join the cluster. The reason is in
     /// `refused_by`.
     pub refused_at: Duration,
     /// The membership facts, such as the servers to connect to, that were last passed to this
@@ -77,7 +77,7 @@ pub(crate) struct Membership {
     pub published: DriverState,
     /// When `members::introduce_to_known_servers` last sent this server's own `Hello` message.
     pub introduced_at: Duration,
-    /// When `members::register` last checked this server's registration in the catalog.
+    /// When this server last checked its own registration in the catalog as a follower.
     pub registered_at: Option<Duration>,
     /// True if this server is about to stop.
     pub is_leaving: bool,

@@ -36,7 +36,8 @@ pub(crate) struct DriverState {
     no_leader: Option<NoLeaderCause>,
     /// When `no_leader` last changed.
     no_leader_since: Duration,
-    /// True once the operator has been told the current reason why the cluster has no leader.
+    /// True once the current reason why the cluster has no leader has been reported to the
+    /// operator.
     is_no_leader_reported: bool,
 }
 
@@ -105,8 +106,8 @@ impl DriverState {
             learners: sorted_names(view, &members.learners),
         };
         let is_single_server = members.only().is_some();
-        // Return the members' names for logging only if they differ from those of the previous
-        // call. They can be equal even though the membership has changed, because a server that has
+        // Return the members' names for logging only if they have changed since the previous call.
+        // They can be unchanged even though the membership has changed, because a server that has
         // just joined may not have its name in the replicated state yet.
         let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);

@@ -9,8 +9,8 @@ use super::{GONE_AFTER, OTHERS_MAX};
 use crate::foreign_servers::Refusal;
 use crate::message::{Hello, MessageBody};
 
-/// When a server is not allowed to join the cluster, the operator is told about the first attempt,
-/// but not about repeated ones. If that server makes no attempt for this long, it is forgotten, and
+/// When a server is not allowed to join the cluster, its first attempt is reported to the operator,
+/// but repeated ones are not. If that server makes no attempt for this long, it is forgotten, and
 /// its next attempt is reported again.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
@@ -84,8 +84,8 @@ impl RefusedServers {
 }
 
 /// True if a server that is refused a place in the cluster needs a message to learn the reason,
-/// `refusal`. For the reasons that are not listed here, the refused server can compare its own
-/// `Hello` message with this server's, and reach the same conclusion.
+/// `refusal`. For the reasons that are not listed here, the refused server normally reaches the
+/// same conclusion by comparing its own `Hello` message with another server's.
 fn must_be_sent(refusal: &Refusal) -> bool {
     matches!(
         refusal,

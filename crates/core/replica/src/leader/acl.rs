@@ -59,8 +59,8 @@ impl AclTasks {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;
             // The wall clock says that a token has expired. But if that clock has jumped ahead,
             // deleting the token would destroy one that is still valid. So also check the cluster's
-            // running time, which is measured separately. A token is deleted only if the cluster
-            // has run for the token's whole TTL since creating it.
+            // running time, which is measured separately. Normally, a token is deleted only if the
+            // cluster has run for the token's whole TTL since creating it.
             if age_clock::has_removable_tokens(view, clock.wall_ms) {
                 commands.push(AclCommand::RemoveExpired);
             }

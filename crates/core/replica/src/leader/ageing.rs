@@ -13,7 +13,7 @@ use tribune_state::{Command, View};
 ///
 /// The cluster adds up its running time from its log entries, and uses it to tell the age of things
 /// such as ACL tokens without trusting the wall clock. When a leader fails or restarts, the time
-/// since its last entry is never counted. Regular no-op entries ensure that at most an hour goes
+/// since its last entry is never counted. With regular no-op entries, normally at most an hour goes
 /// uncounted.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How long an idle leader waits before it writes an urgent no-op entry. For example, an expired

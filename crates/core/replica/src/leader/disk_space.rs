@@ -23,7 +23,7 @@ pub(crate) enum DiskSpace {
     /// Little space is left. The leader accepts only commands that free space.
     Low,
     /// The disk has no room even for the log entries that are waiting to be written. The leader
-    /// accepts no commands.
+    /// accepts no writes from clients.
     Exhausted,
     /// The log cannot be written, and freeing space would not help. The leader admits no command.
     Unwritable,

@@ -145,7 +145,7 @@ impl Leader {
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
-            // Nothing can be appended to the Raft log. A later tick does the periodic work once the
+            // The disk cannot store new log entries. A later tick does the periodic work once the
             // disk has recovered.
             return;
         }
@@ -326,8 +326,8 @@ pub(crate) struct LeaderState {
     /// that is in the log but not applied yet. `None` if no mode was ever set, in which case the
     /// cluster serves normally.
     pub mode: Option<Mode>,
-    /// The Raft ids of the members that are running, including this server. The `replica::members`
-    /// module updates the set at each tick.
+    /// The Raft ids of the members that have recently answered this leader, and its own id. The
+    /// module `replica::autopilot::members` updates the set at each tick.
     pub running: BTreeSet<u64>,
     /// The log index of the last of the entries that a new leader writes first, for example to
     /// register itself in the catalog. Reads and clients' writes wait for this index, so that they
