@@ -144,8 +144,8 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         let mut page = Bundle::new(ui, prelude, main.modules.clone());
         page.add_entry(&ui.join("src").join(path))?;
         // `page` is the bundle for a UI page that is loaded on demand. Keep only the modules that
-        // it adds to those of the main script. The last of them is the page's entry module, whose
-        // exports the script generated below passes on.
+        // it adds to the main script's modules. The last added one is the page's entry module,
+        // whose exports the script generated below passes on.
         let sources = page.modules.split_off(main.modules.len());
         let shares_module = scripts
             .iter()

@@ -57,8 +57,8 @@ pub struct Keys {
     /// tell a deliberate deletion from a cluster that was rebuilt without them. It is `None` if the
     /// agent or the servers are too old to report it.
     origin: Option<KeysOrigin>,
-    /// True if at least one key in `values` was created before the cluster was last restored from a
-    /// backup.
+    /// True if at least one key under the prefix was created before the cluster's last full restore
+    /// or recovery.
     has_restored_key: bool,
 }
 
@@ -307,7 +307,7 @@ impl Reader {
             Some(Ok(wait_params)) => wait_params.as_str(),
             Some(Err(_)) | None => "",
         };
-        // The same parameters are sent for a service and for a KV prefix. `passing` selects the
+        // A service and a KV prefix are read with the same parameters. `passing` selects the
         // healthy instances of a service, and the KV endpoint ignores it.
         let target = format!(
             "{path}{}?stale&passing{wait_params}",
@@ -359,8 +359,9 @@ impl Reader {
         // this KV prefix. File sync needs to know that in order to tell a deleted key, whose file
         // it removes, from a key that was lost in the restore, whose file it keeps.
         //
-        // `start_index` is the index of the cluster's last restore. Without a restore it is 1,
-        // which makes the range empty. An agent that is too old to report it sends no `origin`.
+        // `start_index` is the index of the cluster's last full restore or recovery. If there was
+        // none, it is 1, which makes the range empty. An agent that is too old to report it sends
+        // no `origin`.
         let has_restored_key = origin.as_ref().is_some_and(|origin| {
             let indexes_before_restore = 1..origin.start_index;
             pairs

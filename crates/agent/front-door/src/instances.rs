@@ -155,7 +155,8 @@ impl Follower<'_> {
             Ok(rows) => rows,
             Err(error) => {
                 self.report(Problem::Unavailable, &error);
-                // The same data would fail to decode again, so the watch just waits for a change.
+                // Reading unchanged data again would not make it decodable, so the watch just waits
+                // for a change.
                 return Some(PAUSE_AFTER_BAD_ANSWER);
             }
         };

@@ -59,7 +59,7 @@ struct Follower {
     /// to the time at which to call `Edge::set_service` again, so that the routes can expire.
     routes_kept_until: HashMap<String, Instant>,
     /// True while the agent denies the load balancer's ACL token access to the catalog. In this
-    /// state, `edge` has been told to forget all service instances.
+    /// state, `edge` has dropped all service instances.
     is_hidden: bool,
 }
 

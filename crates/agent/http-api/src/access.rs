@@ -356,7 +356,7 @@ fn decide(
 /// would lock out.
 fn note_anonymous(api: &Api, demand: Permission, call: &Call) {
     let need = match demand {
-        // These demands name no kind of resource, so there is nothing to record.
+        // The route names no kind of resource, so there is nothing to record.
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
         // ACL rules for sessions are written per node name, but the URL has only a session id. This

@@ -53,8 +53,8 @@ pub enum Permission {
     /// handler runs.
     OfPath(Resource, Access),
     /// The request needs this access to one of these kinds of resource, such as a service or a
-    /// node. Which service or node is not known before the handler runs. So the permission is
-    /// checked later, by the server or agent that stores the data.
+    /// node. Which service or node is usually not known before the handler runs. So the permission
+    /// is checked later, by the server or agent that stores the data.
     Named(&'static [Resource], Access),
     /// The request is allowed, but its response omits the rows that the token may not read.
     Rows(Resource),

@@ -57,7 +57,8 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
         .into_iter()
         .map(|node| (node.node.to_lowercase(), exists))
         .collect();
-    // Every catalog contains its own servers, so an empty list means that ACLs hide the rows.
+    // A catalog normally contains at least its own servers, so an empty list suggests that ACLs
+    // hide the rows.
     let sees_nothing = tags_by_service.is_empty() || nodes.is_empty();
     reader.report(sees_nothing.then_some(CatalogError::SeesNothing));
 

@@ -67,9 +67,8 @@ impl State {
     fn forget_expired(&mut self, now: Instant) {
         self.programs.retain(|_, (_, expires_at)| now < *expires_at);
         self.listeners.retain(|_, (listening, seen_at)| {
-            // Each request that watches a KV key holds a clone of this `Arc`. So a count above 1
-            // means that the client is still watching.
-            // One reference is the list's own. Any other belongs to a request that still watches.
+            // Each request that watches a KV key holds a clone of this `Arc`, and the list holds
+            // one too. So a count above 1 means that the client is still watching.
             let is_watching = Arc::strong_count(&listening.0) > 1;
             if is_watching {
                 *seen_at = now;

@@ -229,8 +229,8 @@ fn merge_meta(meta: &mut Meta, reply: &Reply, is_cached: bool) {
         .and_then(|value| value.to_str().ok()?.parse().ok());
     meta.last_contact_ms = meta.last_contact_ms.max(age_ms.unwrap_or(0));
     meta.is_filtered |= reply.headers.contains_key(FILTERED);
-    // As in Consul, `X-Consul-KnownLeader` is false in a response to a `?cached` request even if
-    // there is a leader. So ignore the header in that case.
+    // In a response to a `?cached` request for a service's health, `X-Consul-KnownLeader` can be
+    // false even if there is a leader, as in Consul. So ignore the header for `?cached` requests.
     if !is_cached {
         meta.known_leader &= reply
             .headers

@@ -53,8 +53,8 @@ const OWN_ROUTES: [&str; 15] = [
 /// The boolean query parameters that come from Consul's API. On an endpoint that only Tribune has,
 /// they are removed from the request if their value is false.
 ///
-/// Parameters that only Tribune has, such as `all` and `force`, need not be listed, because their
-/// handlers check the value with `Params::is_on`.
+/// Tribune's own parameters `all` and `force` need not be listed, because their handlers check the
+/// value with `Params::is_on`.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
 /// Checks the query parameters of a request. On routes that only Tribune has, also removes the
