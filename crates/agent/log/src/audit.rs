@@ -73,7 +73,8 @@ struct Queue {
     fault: Option<Fault>,
 }
 
-/// A problem with an audit log file. While an enforced file has one, new requests are refused.
+/// A problem with an audit log file. While a file with `delivery_guarantee = "enforced"` has one,
+/// new requests that need auditing are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// Lines can still be written, but no disk space could be reserved for further ones.
@@ -157,7 +158,8 @@ impl AuditLog {
     }
 
     /// Waits until the lines queued so far are in every audit log file whose `delivery_guarantee`
-    /// is `enforced`.
+    /// is `enforced`. Gives up on a file that cannot be written, or that takes longer than
+    /// `WRITE_TIME_MAX`.
     pub async fn await_enforced(&self) {
         for sink in self.sinks.iter().filter(|sink| sink.config.is_enforced) {
             sink.await_written().await;

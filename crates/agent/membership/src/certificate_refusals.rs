@@ -26,7 +26,7 @@ pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
 /// The maximum number of Consul agents for which a server remembers a valid certificate. It equals
-/// the number of connections that a server accepts.
+/// the number of connections that a server accepts from Consul's agents.
 ///
 /// The server uses these records to tell other servers that an agent's certificate works again.
 /// Without a record, they may list the agent as lacking a valid certificate until `AGENT_SHOWN_FOR`

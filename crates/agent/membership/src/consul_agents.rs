@@ -372,8 +372,8 @@ async fn note_other_servers(
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
     let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
-    // Check for servers of another cluster: Consul's, or those of another Tribune cluster that has
-    // won the right to serve Consul's agents (`preferred`).
+    // Check for servers of another cluster. That cluster may run Consul, or be another Tribune
+    // cluster that has won the right to serve Consul's agents (`preferred`).
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let needs_tag = match mode {
         // A new cluster that meets another cluster in its gossip pool may be about to import that

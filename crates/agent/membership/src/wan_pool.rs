@@ -329,7 +329,8 @@ pub fn name(config: &RuntimeConfig) -> String {
 /// Returns this server's initial tags in the WAN pool.
 pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, String> {
     let mut tags = self_registration::tags(config, identity);
-    // That tag tells members of the LAN pool where to join the WAN pool, so it has no use here.
+    // The tag `wan_join_port` tells members of the LAN pool where to join the WAN pool, so it has
+    // no use in the WAN pool itself.
     tags.remove("wan_join_port");
     if config.security.acl_enabled {
         tags.insert(PRIMARY.to_owned(), config.node.primary_datacenter.clone());

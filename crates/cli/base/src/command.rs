@@ -34,8 +34,8 @@ pub struct Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     None,
-    /// The command sends requests that the agent answers without forwarding them to the servers, so
-    /// it has no flags `-datacenter` and `-stale`.
+    /// The command talks to an agent, but has no flags `-datacenter` and `-stale`. This suits
+    /// commands whose requests the agent answers without forwarding them to the servers.
     Agent,
     /// The command sends requests that the agent forwards to the servers, so it also accepts
     /// `-datacenter` and `-stale`.

@@ -64,7 +64,7 @@ pub struct Options {
 /// those of its pods, or those under which it is exposed outside the Kubernetes cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// The user has not chosen which addresses to register, so those of the pods are used. A
+    /// The user has not chosen which addresses to register, so the pods' addresses are used. A
     /// warning is logged for each service for which Consul's Kubernetes sync would register other
     /// addresses, such as that of a load balancer.
     Unset,

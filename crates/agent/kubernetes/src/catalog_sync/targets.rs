@@ -92,8 +92,8 @@ impl<'a> TargetSource<'a> {
         if self.service.spec.kind == ServiceType::ExternalName && targets.is_empty() {
             remarks.push(Remark::ExternalName);
         } else if self.addresses == Addresses::Unset && self.differs_from_consul(&targets) {
-            // The user has not chosen which addresses to register, so we register those of the
-            // pods. Warn that Consul's sync tool would register other addresses or ports.
+            // The user has not chosen which addresses to register, so we register the pods'
+            // addresses. Warn that Consul's sync tool would register other addresses or ports.
             remarks.push(Remark::DiffersFromConsul);
         }
         targets

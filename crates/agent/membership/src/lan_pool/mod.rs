@@ -43,9 +43,9 @@ use crate::remembered_agents::{self, use_disk};
 use crate::served_agents::ServedAgents;
 use crate::{consul_agents, own_cluster, refused_agents, self_registration, storage};
 
-/// The protocol versions that an agent without gossip reports for itself, which are the same as
-/// those of a normal member. They are the minimum, maximum and current version for memberlist, and
-/// then the same three for Serf.
+/// The protocol versions that an agent without gossip reports for itself. A normal member reports
+/// the same ones. They are the minimum, maximum and current version for memberlist, and then the
+/// same three for Serf.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
 /// The Lamport time of the first user event if gossip is disabled. It matches the time that the
 /// gossip protocol gives to its first event.
@@ -260,8 +260,9 @@ impl LanPool {
         pending::<()>().await;
     }
 
-    /// Returns after `retry_max` intervals if no address in `retry_join` has answered by then.
-    /// Otherwise there is no reason to give up, and this never returns.
+    /// Returns after `retry_max` intervals if no address in `retry_join` has answered by then, and
+    /// this agent is still alone in the gossip pool. Otherwise this never returns, and neither does
+    /// it if `retry_max` is 0 or `retry_join` is empty.
     async fn await_giving_up(&self, config: &JoinConfig) {
         sleep(config.retry_interval.saturating_mul(config.retry_max)).await;
         let retries_forever = config.retry_max == 0;
@@ -312,7 +313,8 @@ impl LanPool {
         self.found.subscribe()
     }
 
-    /// Records that a join has been answered, and tells the subscribers of `found` by whom.
+    /// Records that a join has been answered, and sends the names of the agents that answered to
+    /// the subscribers of `found`.
     fn record_answer(&self, names: Vec<NodeName>) {
         self.has_answer.send_replace(true);
         for name in names {

@@ -15,8 +15,8 @@ use tribune_state::{Command, Index, NodeName, Outcome, Query, Refusal};
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Proposes a session command. The leader refuses a new session if its node or one of its checks
-/// has not reached the catalog yet. In that case, this function retries whenever the node's checks
-/// change, for up to `REGISTRATION_TIME_MAX`.
+/// has not reached the catalog yet. If that node or check is expected to arrive soon, this function
+/// retries whenever the node's checks change, for up to `REGISTRATION_TIME_MAX`.
 ///
 /// # Errors
 /// If the write fails, or the node cannot be read.
