@@ -28,8 +28,8 @@ pub enum WordRule {
     /// The positional arguments are the command line of another program, so they are not checked.
     Program,
     /// The command takes no positional arguments, but existing scripts may pass some anyway.
-    /// `HarmlessWords` says which arguments the command ignores with a warning. Any other argument
-    /// is an error, and so is anything that looks like a mistyped flag.
+    /// `HarmlessWords` says which arguments the command ignores with a warning. Other arguments are
+    /// normally an error, and so is anything that looks like a mistyped flag.
     ///
     /// New commands must not use this variant.
     Tolerated(HarmlessWords),
@@ -51,8 +51,8 @@ pub enum HarmlessWords {
     /// example, `operator certificates renew` fails, because the user would otherwise think that
     /// something had been renewed.
     AllButActions,
-    /// Like `AllButActions`, but if one of the listed flags is given, the command refuses every
-    /// positional argument. For example, a user may type `maint -enable web` and mean
+    /// Like `AllButActions`, but if one of the listed flags is given, the command normally refuses
+    /// positional arguments. For example, a user may type `maint -enable web` and mean
     /// `-service=web`. Ignoring `web` would put the whole node into maintenance.
     NoneWithFlags(&'static [&'static str]),
     /// The command ignores only the listed positional arguments.

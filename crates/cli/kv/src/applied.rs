@@ -46,7 +46,8 @@ listed as listeners. It exits with 2 if a node does not have the newest keys.
     ..Command::FOR_SERVERS
 };
 
-/// The exit code when keys were written, but some nodes have not applied the new values yet.
+/// The exit code when some nodes have not applied the new values of the keys, or when a staged
+/// rollout was stopped before it completed.
 pub(super) const EXIT_INCOMPLETE: u8 = 2;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 /// The shortest pause between two polls. The pause grows with the time already spent waiting.
@@ -158,7 +159,8 @@ pub(super) fn report_wait(
 /// Returns the node that applied the new values last, and how long after `began` it did so.
 fn slowest_node(nodes: &[NodeProgress], began: Instant) -> Option<(&NodeProgress, Duration)> {
     let current = nodes.iter().filter(|node| node.state == NodeState::Current);
-    // `age_ms` is the time since a node applied the values, so the last node has the lowest.
+    // `age_ms` is the time since a node last reported a change in its status, normally that it has
+    // applied the values. So the last node has the lowest.
     let slowest = current.min_by_key(|node| node.age_ms)?;
     let since_applied = Duration::from_millis(slowest.age_ms);
     Some((slowest, began.elapsed().checked_sub(since_applied)?))

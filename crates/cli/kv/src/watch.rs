@@ -196,7 +196,8 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
 }
 
 /// Merges the JSON objects `head` and `data` into one line, without parsing them. If `data` is not
-/// an object, it is left out, and only a closing brace follows the fields of `head`.
+/// an object, it is left out. The line then ends with a comma and a closing brace, and is not valid
+/// JSON.
 fn merged_line(head: &str, data: &str) -> String {
     let unclosed_head = head.trim_end_matches('}');
     let unopened_data = data.strip_prefix('{').unwrap_or("}");

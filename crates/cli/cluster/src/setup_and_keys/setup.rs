@@ -92,8 +92,8 @@ const CLIENTS: &str = "clients";
 
 const SERVER_VALID_DAYS_DEFAULT: u64 = 365;
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
-/// `setup` renews a certificate if it expires within this time (60 days). Agents begin to warn 30
-/// days before a certificate expires, so running `setup` in response to that warning always renews
+/// `setup` renews a certificate if it expires within this time (60 days). Agents begin to warn at
+/// most 30 days before a certificate expires, so running `setup` in response to that warning renews
 /// the certificate.
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 

@@ -49,8 +49,9 @@ pub(super) struct Job {
     /// A helper process that kills the child program if this process can no longer renew the lock,
     /// because it was paused or killed.
     ///
-    /// It is `None` if the program reads from the terminal. Ctrl-Z then pauses both processes, and
-    /// the helper would kill a program that the user only meant to suspend.
+    /// It is `None` if the helper could not be started, or if the program reads from the terminal.
+    /// On a terminal, Ctrl-Z pauses both processes, and the helper would kill a program that the
+    /// user only meant to suspend.
     watchdog: Option<Watchdog>,
 }
 

@@ -110,7 +110,8 @@ left out.
     ..Command::FOR_SERVERS
 };
 
-/// Tells `wait_for_nodes` to wait for the newest values, instead of those of a particular write.
+/// Tells `wait_for_nodes` to wait for the newest values, instead of the values from a particular
+/// write.
 const NEWEST_VALUES: Option<Written> = None;
 
 fn prefix_and_directory(flags: &Parsed) -> Result<(String, &Path), Failure> {

@@ -168,7 +168,7 @@ struct Runner<'a> {
     variables: Variables,
     /// For each prefix, the names of the keys from which `variables` was computed, and the id of
     /// the cluster that they came from. If a key later disappears and the id has changed, the
-    /// cluster was set up anew, and the key may have been lost rather than deleted.
+    /// cluster was rebuilt, and the key may have been lost rather than deleted.
     held: HashMap<String, HeldKeys>,
     /// True during the first `-interval` after the child program starts. Bad KV values may make the
     /// program exit at once, so they are reported to the agent as applied only after this time.
@@ -265,7 +265,7 @@ impl Runner<'_> {
         // until then, so that frequent writes do not restart the program constantly. A newly
         // started program must also keep running until then for its values to count as applied.
         let mut interval_ends_at = Instant::now();
-        // True once the program was told to stop, by a forwarded signal.
+        // True once a signal to exit has been forwarded to the program.
         let mut was_told_to_stop = false;
         loop {
             reporter.set(self.reported());

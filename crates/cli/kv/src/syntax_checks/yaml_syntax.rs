@@ -102,8 +102,8 @@ fn parser(text: &str) -> Parser<'_> {
     Parser::new(text, options)
 }
 
-/// If libyaml would accept the text at `error`, returns a rewritten text that our stricter parser
-/// accepts there too. Returns `None` if the YAML is really invalid.
+/// Our parser rejects some YAML that libyaml accepts. If `error` is one of the known cases, returns
+/// a rewritten text that avoids the error. Otherwise returns `None`.
 fn repair(text: &str, error: &ScanError) -> Option<String> {
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     match error.kind() {

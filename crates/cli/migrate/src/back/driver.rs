@@ -166,7 +166,7 @@ pub(super) async fn run(
 /// Chooses the agents that Consul's servers will contact to join the gossip pool.
 ///
 /// Consul's client agents are preferred over Tribune's servers. Tribune's servers have just been
-/// told to stop advertising themselves as servers, but their gossip tags take a moment to change.
+/// asked to stop advertising themselves as servers, but their gossip tags take a moment to change.
 /// If Consul's leader saw the old tags, it would add those servers to Consul's Raft configuration.
 fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
