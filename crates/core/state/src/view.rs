@@ -476,8 +476,8 @@ impl View {
         self.tables.settings.feature_gates.as_ref()
     }
 
-    /// Returns the cluster's mode, which says whether it accepts all writes or only restores from a
-    /// backup. Returns `None` if the mode was never set.
+    /// Returns the cluster's mode, which says whether it accepts ordinary writes. Returns `None` if
+    /// the mode was never set.
     pub fn mode(&self) -> Option<cluster_settings::Mode> {
         self.mode_row().map(|row| row.mode)
     }

@@ -198,8 +198,8 @@ impl WriteResults {
 
 impl Process {
     /// Returns true if a write with this sequence number must be treated as a duplicate, although
-    /// no result is stored for it. Either the sending agent has reported that it is done with that
-    /// number, or the write was applied and its result was dropped to save memory.
+    /// no result is stored for it. Normally, either the sending agent has reported that it is done
+    /// with that number, or the write was applied and its result was dropped to save memory.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)

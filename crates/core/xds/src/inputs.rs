@@ -53,8 +53,8 @@ pub(crate) struct Pool {
     /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// The end of the grace period in which a reconnected xDS client is not told that this upstream
-    /// has no usable instance. An empty list would make it drop endpoints that may still work.
+    /// The end of the grace period in which a reconnected xDS client is not sent an empty list of
+    /// instances for this upstream. That list would make it drop endpoints that may still work.
     doubtful_until: Option<Duration>,
 }
 

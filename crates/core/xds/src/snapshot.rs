@@ -42,7 +42,7 @@ pub struct Snapshot {
     ///
     /// Normally, a client keeps the listeners that an incomplete snapshot lacks. But if the name of
     /// such a listener starts with one of these prefixes, the listener is known to be obsolete, and
-    /// the client is told to remove it.
+    /// is removed from the client.
     pub(crate) listener_prefixes: Vec<String>,
 }
 

@@ -281,8 +281,8 @@ impl From<messages::Node> for Node {
             zone: shortened(&sent.locality.unwrap_or_default().zone),
             token: metadata("token").map(text).unwrap_or_default(),
             // Recognise a sidecar or gateway by the node metadata from its bootstrap file: it has a
-            // `namespace`, but no `services`. Other xDS clients, such as gRPC applications, never
-            // have that combination.
+            // `namespace`, but no `services`. Other xDS clients, such as gRPC applications,
+            // normally lack that combination.
             is_proxy: metadata("namespace").is_some() && services.is_none(),
             services: services.unwrap_or_default(),
         }

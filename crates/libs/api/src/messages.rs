@@ -525,7 +525,8 @@ pub const UNDO_REASON: &str = "undo";
 /// gives none. The index is appended, as in `undo to index 42`. Other undos get [`UNDO_REASON`].
 pub const UNDO_TO_INDEX_REASON: &str = "undo to index ";
 /// When a change of the gossip keys fails, the error message lists the errors. This sentence is
-/// added after the list if no gossip pool has applied the change.
+/// added after the list if the change had to reach several datacenters at once, and no gossip pool
+/// has applied it.
 pub const KEYRING_UNCHANGED: &str = "Nothing was changed.";
 /// Part of the error message for a change to the gossip encryption keys that succeeded in only some
 /// gossip pools. The message lists the errors, then this text, and then the pools in which the

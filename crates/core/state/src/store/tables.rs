@@ -128,8 +128,8 @@ pub(crate) struct Writer<'a> {
     /// The old and new row of each key that this log entry has changed. They go into the KV
     /// history, and into the journal of recent changes that client agents follow.
     pub keys: KeyChanges,
-    /// The ACL policies, roles and global tokens that this log entry has changed. Other datacenters
-    /// must replicate them.
+    /// The global ACL objects, such as policies, roles and global tokens, that this log entry has
+    /// changed. Other datacenters must replicate them.
     pub global_rows: Vec<RowId>,
     /// When a node changes, the blocking-query index of each service on that node must be raised.
     /// This set lists the nodes for which that has been done while applying the current log entry,

@@ -143,7 +143,7 @@ impl File {
                 PowerLoss::Kept => true,
                 PowerLoss::Prefix => position < kept_prefix_len,
                 PowerLoss::Reordered => rng.chance(HALF_PER_MILLE),
-                // A torn change is not kept or lost as a whole, so it skips the code below.
+                // `apply_torn` decides by itself which sectors survive, so skip the code below.
                 PowerLoss::Torn => {
                     match change.apply_torn(&mut self.durable, rng) {
                         KeptSectors::All => counts.kept += 1,

@@ -85,8 +85,8 @@ impl Endpoints {
     }
 
     /// Returns the endpoints for a client in the availability zone `zone`, sorted by priority. The
-    /// first element of `pools` holds the instances of the service itself. The others hold those of
-    /// its failover destinations, in order.
+    /// first element of `pools` holds the instances of the service itself. The others hold the
+    /// instances of its failover destinations, in order.
     pub fn of_direct(pools: &[&Pool], zone: &str) -> Endpoints {
         let mut ranked = Vec::new();
         for (failover, Pool { selection, .. }) in pools.iter().enumerate() {
@@ -156,8 +156,8 @@ impl Endpoints {
 
 /// Groups the instances of one priority level into localities, and appends these to `groups`.
 ///
-/// gRPC obeys the weights of localities but not those of endpoints, so each distinct weight gets
-/// its own locality.
+/// gRPC obeys locality weights but not endpoint weights, so each distinct weight gets its own
+/// locality.
 fn add_localities(level: &[(Rank, Instance)], priority: u32, groups: &mut Vec<EndpointGroup>) {
     let mut localities = SortedMap::<_, Vec<_>>::new();
     for (rank, instance) in level {

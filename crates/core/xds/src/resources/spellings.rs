@@ -196,8 +196,7 @@ fn with_escapes(atom: &str) -> String {
 /// Rewrites a regular expression by passing each character and character class through `replace`.
 /// Anchors are removed, because the result becomes part of a longer expression.
 ///
-/// If `pattern` cannot be parsed, it is returned unchanged. That should not happen, because the
-/// patterns come from intentions, and the callers skip an intention that has an invalid pattern.
+/// If `pattern` cannot be parsed, it is returned unchanged.
 fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     let Ok(tree) = ast::parse::Parser::new().parse(pattern) else {
         return pattern.to_owned();

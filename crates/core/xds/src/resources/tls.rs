@@ -23,8 +23,8 @@ use crate::snapshot::{Resource, Snapshot};
 const ROOTS: &str = "roots";
 /// The key of the labels by which Envoy chooses the TLS settings for an instance.
 const SOCKET_MATCH: &str = "envoy.transport_socket_match";
-/// The longest SNI name that Envoy accepts. If a name is longer, Envoy is told to connect without
-/// SNI. That usually works, because only gateways route by SNI.
+/// The longest SNI name that Envoy accepts. If a name is longer, Envoy is configured to connect
+/// without SNI. That usually works, because only gateways route by SNI.
 const SNI_BYTES_MAX: usize = 255;
 
 /// Returns two secrets: a service's certificate with its key, and the roots of the mesh.

@@ -372,8 +372,8 @@ impl Session {
         }
     }
 
-    /// Returns true if the xDS client should be told to remove the resource `name`. A listener is
-    /// due once it has been deleted from the configuration in `snapshot`. A cluster is due at the
+    /// Returns true if the resource `name` should be removed from the xDS client. A listener is due
+    /// once it has been deleted from the configuration in `snapshot`. A cluster is due at the
     /// removal time that was set when the client's routes stopped using it.
     fn is_due_for_removal(
         &self,

@@ -55,7 +55,7 @@ pub(super) struct Held {
     pub version: String,
     /// The resource that was sent to the client, or `None` if this server does not know the content
     /// that the client has. That happens if the client got the resource before it reconnected. It
-    /// also happens if the client has rejected a response that told it to remove the resource.
+    /// also happens if the client has rejected a response that removes the resource.
     pub resource: Option<Arc<Resource>>,
     pub status: Delivery,
 }
@@ -161,7 +161,7 @@ impl Subscription {
     }
 
     /// Marks the resources of the last response as rejected by the client, and schedules a retry.
-    /// `removed_names` are the resources that the response told the client to remove.
+    /// `removed_names` are the resources that the response was meant to remove.
     ///
     /// A retry sends single resources, so there is none if each response must list all
     /// (`lists_all`).
@@ -211,8 +211,8 @@ impl Subscription {
         }
     }
 
-    /// Records that the client still has the resources that a rejected response told it to remove.
-    /// They count as accepted, because the client had them before that response.
+    /// Records that the client still has the resources that a rejected response was meant to
+    /// remove. They count as accepted, because the client had them before that response.
     fn undo_removals(&mut self, removed_names: Vec<String>) {
         for name in removed_names {
             let unknown_version = String::new();
