@@ -226,7 +226,8 @@ impl RequestLines {
     }
 
     /// Records what a header line says about the bytes after the request's headers. If headers
-    /// disagree, `Upgrade` wins over `Transfer-Encoding`, which wins over a valid `Content-Length`.
+    /// disagree, `Transfer-Encoding` wins over a valid `Content-Length`. In a proxy, `Upgrade` wins
+    /// over both.
     fn update_after_headers(&mut self, line: &[u8], is_truncated: bool) {
         if self.after_headers == ParserState::OtherProtocol {
             return;
@@ -321,7 +322,7 @@ fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
 /// If the line was truncated, its value is unknown, and this returns the placeholder `?`. The
 /// caller treats `?` like any other value that it does not recognize:
 /// - In `Content-Length` or `Transfer-Encoding`, it means that the end of the body is unknown.
-/// - In `Upgrade`, it counts as a switch to another protocol.
+/// - In `Upgrade`, a proxy counts it as a switch to another protocol.
 /// - In `Expect`, it is ignored.
 #[inline]
 fn header_value<'a>(line: &'a [u8], name: &[u8], is_truncated: bool) -> Option<&'a [u8]> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::is_default;
 
 /// Describes a service's role in an AI application. Of the fields `inference_model`, `mcp_server`
-/// and `agent`, only the one that matches `role` is set.
+/// and `agent`, normally only the one that matches `role` is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceAi {

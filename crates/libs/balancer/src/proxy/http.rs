@@ -160,9 +160,9 @@ impl Worker {
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
-        // `forward` fills in these two variables. `exchange` receives an observer, which is told
-        // how the request progresses. It cannot be a return value, because it is needed while
-        // `forward` is still running, and also if `forward` fails.
+        // `forward` fills in these two variables. `exchange` receives an observer, which follows
+        // the request's progress. It cannot be a return value, because it is needed while `forward`
+        // is still running, and also if `forward` fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
@@ -344,7 +344,7 @@ impl Worker {
                 }
             }
             // Hold these until the tunnel has closed: `open_request` counts the tunnel in the
-            // instance's load, and `exchange` is told about the tunnel's traffic.
+            // instance's load, and `exchange` observes the tunnel's traffic.
             drop((open_request, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
@@ -385,10 +385,10 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// A guard that tells the request's observer if the client departs before it has a response.
+/// A guard that notifies the request's observer if the client departs before it has a response.
 ///
 /// There are two signs of that: a half-close, and a disconnect, which drops the request's future
-/// and this guard with it. The observer is told of each, so it may be told twice.
+/// and this guard with it. Each is reported, so the observer may be notified twice.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,

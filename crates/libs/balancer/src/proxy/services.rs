@@ -40,7 +40,8 @@ const MISSING_MS_MAX: u64 = 1000;
 /// if no server is reachable.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
 /// Limits the CPU time spent on updating a service's instances. After each update, the balancer
-/// waits this many times the update's duration before it starts the next one.
+/// waits this many times the update's duration before it starts the next one. The wait stays
+/// between `UPDATE_PAUSE_MIN` and `UPDATE_PAUSE_MAX`.
 const UPDATE_PAUSE_FACTOR: u32 = 100;
 /// The shortest pause between two updates of a service's instances. A small catalog response is
 /// quick to process, but still costs CPU time to fetch.
@@ -161,7 +162,7 @@ impl Services {
     }
 
     /// Evicts a service if `by_name` has no room for `name`. Returns false if there is still no
-    /// room, because services that come from the configuration are not evicted.
+    /// room. Services are evicted only if requests select them by host name.
     fn make_room_for(&self, name: &str, by_name: &mut BTreeMap<String, Arc<Service>>) -> bool {
         let services_max = self.new_services.max_capacity();
         if by_name.len() < services_max || by_name.contains_key(name) {

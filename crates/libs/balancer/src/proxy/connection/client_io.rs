@@ -165,8 +165,8 @@ impl ClientIo {
                 // the instance is silent. So restart the timer.
                 self.half_close_timer = None;
             } else if self.is_half_close_passed_on() {
-                // The instance has been told of the client's half-close, and has stayed silent for
-                // the rest of `half_close_timeout`. Give up on its response.
+                // The client's half-close has been passed on to the instance, which has stayed
+                // silent for the rest of `half_close_timeout`. Give up on its response.
                 break;
             } else {
                 // Tell the instance that the client has closed its sending side. Many servers drop

@@ -144,7 +144,8 @@ fn append_hop(headers: &mut HeaderMap, this_hop: Hop) {
     // An invalid `Forwarded` header is treated as absent.
     let forwarded_hops = parse(&forwarded).unwrap_or_default();
     // `X-Forwarded-For` lists only addresses. If no other header says which scheme and host the
-    // original client requested, fall back to those of the request that this proxy has received.
+    // original client requested, use the scheme and host of the request that this proxy has
+    // received.
     let own_scheme = this_hop.scheme.clone();
     let own_host = this_hop.host.clone();
 

@@ -16,9 +16,9 @@ use crate::proxy::tls::InstanceStream;
 /// observer in `exchange`.
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
-    /// The observer that must be told whether the upstream server has accepted the connection. A
-    /// server can still reject a connection after the TLS handshake, so the answer is only known at
-    /// the first read from `stream`. After that read, this field is `None`.
+    /// The observer to notify of whether the upstream server has accepted the connection. A server
+    /// can still reject a connection after the TLS handshake, so the answer is only known at the
+    /// first read from `stream`. After that read, this field is `None`.
     pub exchange: Option<&'a dyn Exchange>,
 }
 

@@ -28,7 +28,7 @@ pub(in crate::proxy) struct RequestContext<'a> {
     pub client: &'a Client,
     /// Sends interim (1xx) responses to the client.
     pub interim: &'a Interim<'a>,
-    /// The callbacks that are told how this request progresses. The cell is empty until
+    /// The callbacks to which the proxy reports this request's progress. The cell is empty until
     /// `Dispatch::watch` registers them.
     pub exchange: &'a OnceCell<Rc<dyn Exchange>>,
     pub body: &'a RequestBody,

@@ -104,9 +104,9 @@ pub(in crate::proxy) async fn prepare(
     let uses_http2 = wants_http2 && !switches_protocols;
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
-    // An `Exchange` is an observer that is told how the request progresses. A request has at most
-    // one, so `watch` does nothing if the handler has already registered one. The route must
-    // therefore take its observer from `context.exchange`, and not from `forward`.
+    // An `Exchange` is an observer that follows the request's progress. A request has at most one,
+    // so `watch` does nothing if the handler has already registered one. The route must therefore
+    // take its observer from `context.exchange`, and not from `forward`.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }
@@ -140,7 +140,7 @@ fn ask_handler<'a>(
 }
 
 /// Tells the connection's handler about a request that the proxy answers without routing it. The
-/// handler may return an observer, which is then told about the response.
+/// handler may return an observer, which is then notified of the response.
 fn report_undecided(head: &mut Parts, context: RequestContext<'_>) {
     if let Some(handler) = &context.client.handler
         && let Some(exchange) = handler.clone().observe(head)
