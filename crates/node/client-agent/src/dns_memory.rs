@@ -133,8 +133,8 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), wait_max: Duration) {
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let answer = result.as_ref().ok().map(|shared| shared.answer().clone());
         // Store the new answer in the DNS cache. If the read has failed, `answer` is `None` and the
-        // old answer stays, unless the token was denied (`is_denied`) or may have lost some of its
-        // `permissions`.
+        // old answer normally stays. It is dropped if the token was denied (`is_denied`), and may
+        // be dropped if the token's `permissions` have changed or are unknown.
         //
         // The result is the index for the next blocking query, or `None` if DNS clients have
         // stopped using this query.

@@ -200,8 +200,8 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 primary_key,
                 ..
             }) => {
-                // Cap the keys per member, so that one with a huge list cannot bloat the report. A
-                // keyring holds at most `KEYS_MAX` keys, so the cap cuts no valid list.
+                // Cap the keys per member, so that one with a huge list cannot bloat the report.
+                // The cap is twice the number of keys that a Tribune agent can hold.
                 for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();

@@ -65,7 +65,7 @@ fn field<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
 /// Saves which cluster this agent belongs to, by replacing the `cluster-id` file in `data_dir`.
 ///
 /// # Errors
-/// Fails if the file cannot be written. The previous content is then left intact.
+/// Fails if the file cannot be written or synced. The file is never left partly written.
 pub fn write(data_dir: &Path, cluster: &RememberedCluster) -> Result<(), DiskError> {
     replace_file(
         &mut FileDisk::open_existing(data_dir)?,

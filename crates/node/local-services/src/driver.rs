@@ -67,8 +67,8 @@ pub(super) struct Driver {
     pub denied: watch::Sender<bool>,
 }
 
-/// For this long after the agent starts, a missing leader or a missing ACL token causes no warning.
-/// In a new cluster, the other agents are usually still starting during this time.
+/// For this long after the agent starts, this task does not warn of a missing leader or a missing
+/// ACL token. In a new cluster, the other agents are usually still starting during this time.
 const START_TIME: Duration = Duration::from_secs(120);
 /// A probe is cancelled this long after its own timeout.
 const PROBE_GRACE: Duration = Duration::from_secs(2);
@@ -220,7 +220,8 @@ impl Driver {
             }
             Effect::Probe(request) => self.probe(*request),
             Effect::Follow(follow) => {
-                // An alias check reads the other node with the check's own ACL token.
+                // An alias check reads the other node with the ACL token that also writes the check
+                // to the catalog.
                 let caller = self.core.caller_of_check(&follow.check);
                 self.watches.begin(&self.cluster, *follow, caller);
             }
@@ -380,7 +381,7 @@ impl Driver {
     }
 
     /// Reads this node's services and checks from the catalog, with the node's ACL token. A stale
-    /// read is sufficient, because `Cluster` guarantees that even stale reads see this agent's own
+    /// read is sufficient, because even stale reads through `Cluster` normally see this agent's own
     /// writes.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();

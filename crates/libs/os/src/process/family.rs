@@ -198,7 +198,7 @@ impl Processes {
         }
     }
 
-    /// Returns true while the child program or any of its descendants is running.
+    /// Returns true while the child program or any of its tracked descendants is running.
     ///
     /// This also delivers a SIGINT or SIGTERM to each process group whose parent was expected to
     /// forward that signal, but has exited.

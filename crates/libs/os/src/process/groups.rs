@@ -141,8 +141,8 @@ impl Groups {
 
     /// Returns the child program's process groups to which `signal` should be sent now.
     ///
-    /// A group is left out if the process that started it is alive and can forward the signal.
-    /// Otherwise the group could get SIGTERM twice, which makes many programs abandon their
+    /// A group is normally left out if the process that started it is alive and can forward the
+    /// signal. Otherwise the group could get SIGTERM twice, which makes many programs abandon their
     /// cleanup. A SIGINT or SIGTERM that is held back is recorded, so that it can still be sent if
     /// that process exits.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {

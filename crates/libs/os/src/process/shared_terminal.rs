@@ -64,6 +64,6 @@ fn is_in_own_group(id: Pid) -> bool {
 }
 
 /// The maximum number of times that `stop_other_groups` looks for more descendants to suspend. The
-/// limit only matters if a descendant belongs to another user. That process cannot be suspended, so
-/// it could start new processes forever.
+/// limit is needed because a descendant may belong to another user. That process cannot be
+/// suspended, so it could start new processes forever.
 const ROUNDS_MAX: usize = 10;

@@ -125,9 +125,9 @@ pub(super) async fn run(
     tokio::join!(following, renewing, keeping);
 }
 
-/// Watches the gossip pool for live keepers, and puts their addresses in `keepers.living`. The last
-/// non-empty list also goes to `keepers.remembered` and to disk, as a fallback for when gossip
-/// shows no keeper.
+/// Watches the gossip pool for live keepers, and puts their addresses in `keepers.living`. While
+/// this agent knows of a server, a non-empty list also goes to `keepers.remembered` and to disk, as
+/// a fallback for when gossip shows no keeper.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,

@@ -455,9 +455,9 @@ impl ServerLink {
 
     /// Sends a read to a server, and returns the rows of its answer without decoding them.
     ///
-    /// A caller that passes the rows on to a client must call `note_shown`, so that later reads do
-    /// not treat older cached data as current. This function leaves that to the caller, because the
-    /// results of the agent's own reads never reach a client.
+    /// A caller that passes the rows on to a client should call `note_shown`, so that later reads
+    /// do not treat older cached data as current. This function leaves that to the caller, because
+    /// the results of the agent's own reads normally do not reach a client.
     pub async fn request_rows(
         self: &Arc<Self>,
         kind: RequestKind,
