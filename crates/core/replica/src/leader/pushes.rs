@@ -27,7 +27,7 @@ use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
 /// How often an agent reports to the leader which versions of keys it has applied. The leader
 /// forgets a report after three intervals without a new one.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum size of one node's status report. Agents keep their reports below this size.
+/// The maximum size of one node's status report. The leader does not store a larger one.
 const REPORT_BYTES_MAX: usize = 512 << 10;
 /// The memory limit for the reports in which nodes tell the leader which versions of KV keys they
 /// have applied. Above half of this limit, the leader begins to leave details out of new reports,

@@ -189,8 +189,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
 }
 
 /// True if no user seems to have stored anything in this cluster. An empty cluster may have formed
-/// by accident beside the real one, or may be waiting for data from Consul. The caller then makes
-/// it refuse writes.
+/// by accident in addition to the real one, or may be waiting for data from Consul. The caller then
+/// makes it refuse writes.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
     let moving_server = None;
@@ -292,8 +292,9 @@ fn has_prepared_queries(view: &View) -> bool {
 /// contains an established cluster.
 ///
 /// This can happen if this server is configured to bootstrap a cluster, and has lost its disk.
-/// After the restart it knows no other servers, so it may start a second, empty cluster beside the
-/// one that it belonged to. A temporary cluster, which keeps everything in memory, is left alone.
+/// After the restart it knows no other servers, so it may start a second, empty cluster while the
+/// one that it belonged to still exists. A temporary cluster, which keeps everything in memory, is
+/// left alone.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -389,8 +390,8 @@ fn is_forming_alone(replica: &ReplicaState, members: &Members) -> bool {
         && !has_learner_with_entries(replica, members)
 }
 
-/// True if the leader of a formed cluster has told this server that its log is left over from a
-/// failed attempt to form one. That refusal is ignored while this server follows a live leader.
+/// True if the leader of a formed cluster has refused this server because its log is left over from
+/// a failed attempt to form one. That refusal is ignored while this server follows a live leader.
 fn is_refused_as_unformed(replica: &ReplicaState) -> bool {
     let log = &replica.log;
     let membership = &replica.membership;

@@ -37,7 +37,7 @@ pub(super) fn publish(
         None
     };
     // Record `cause`, the reason why the cluster has no leader. Whenever it changes (`is_changed`),
-    // pass it on at once, so that clients can be told. Notify the operator only after the same
+    // pass it on at once, so that clients can learn of it. Notify the operator only after the same
     // cause has lasted for a while (`is_notice_due`).
     let (is_changed, is_notice_due) = replica
         .membership

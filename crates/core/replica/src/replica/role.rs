@@ -95,6 +95,7 @@ fn is_state_current(replica: &ReplicaState) -> bool {
 /// kind of read has its own gate:
 ///
 /// - `visible_lease_end` holds back the reads that the leader answers without asking Raft.
+/// - `handle_confirmation` holds back the leader's reads that Raft has confirmed.
 /// - `is_state_current` holds back the first reads after this server's start.
 /// - `holds_reads` holds back the read index requests of followers.
 pub(super) fn registered_through(replica: &ReplicaState) -> u64 {

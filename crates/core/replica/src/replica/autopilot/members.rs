@@ -267,7 +267,8 @@ fn resolve_duplicate_processes(
     }
 }
 
-/// Sends each recently refused server its `Refuse` message again, in case the message was lost.
+/// Sends recently refused servers their `Refuse` messages again, in case those were lost. This
+/// applies only to the reasons for a refusal that need such a message.
 fn resend_refusals(replica: &mut ReplicaState, now: Duration) {
     for (to, body) in replica.membership.refused.refusals(now) {
         replica.outbox.send(to, body);

@@ -72,8 +72,8 @@ pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
         // This server is the leader, and records when the member `id` last responded to it. The
         // value is `None` if no message has come from that member at all.
         Some(answered_at) => *answered_at,
-        // Only the leader records responses, and only those of members. Without such a record, use
-        // the time of the last message of any kind from the server `id`.
+        // Only the leader records responses, and only for members. Without such a record, use the
+        // time of the last message of any kind from the server `id`.
         None => replica.membership.heard_at(id),
     }
 }

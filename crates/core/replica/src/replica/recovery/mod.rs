@@ -33,7 +33,7 @@ pub struct Survivor {
     /// one with the highest index has the most data.
     pub last_index: u64,
     /// The term of the last log entry. It helps an operator choose which server to recover the
-    /// cluster from: the one with the highest term has the most data.
+    /// cluster from: the one with the highest term has the most recent data.
     pub last_term: u64,
 }
 
