@@ -119,8 +119,9 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         },
         ..options
     };
-    // `slot` is the cache entry for this page of the list. Identical `?cached` requests share one
-    // entry. Other requests get an empty entry of their own, and so compute the page afresh.
+    // `slot` is the cache entry for this page of the list. Identical `?cached` requests normally
+    // share one entry. Other requests get an empty entry of their own, and so compute the page
+    // afresh.
     let slot = api.caches.summaries.lists.slot(&list_query, &non_blocking);
     let mut cached_page = slot.lock().await;
     // The index of the page that the client of a blocking query already has.

@@ -48,8 +48,9 @@ pub const BODY_BYTES_FREE: usize = 16 << 10;
 /// The total memory that all large request bodies together may use. It is enough for 64 bodies of
 /// 512 KiB, the usual size limit.
 ///
-/// A body starts to count towards this total when it grows past `BODY_BYTES_FREE`. It stops
-/// counting when the response is ready and the body's bytes have been dropped.
+/// A body that is read into memory as a whole starts to count towards this total when it grows past
+/// `BODY_BYTES_FREE`. It stops counting when the response is ready and the body's bytes have been
+/// dropped.
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.
@@ -70,7 +71,8 @@ pub enum RequestBody {
 #[derive(Clone, Debug)]
 pub struct IncomingBody {
     state: Arc<Mutex<State>>,
-    /// The memory budget that all request bodies larger than `BODY_BYTES_FREE` are charged to.
+    /// The memory budget that a request body is charged to if it is read as a whole, and is larger
+    /// than `BODY_BYTES_FREE`.
     budget: Arc<MemoryBudget>,
     /// The progress of the connection, which shows whether the client is too slow.
     transfer: Arc<Transfer>,

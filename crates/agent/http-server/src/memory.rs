@@ -37,7 +37,7 @@ const CLIENT_SHARE_DIVISOR: usize = 2;
 
 /// The progress of one HTTP connection: its requests, and the transferred bytes from which the
 /// client's speed is computed. If the server runs short of memory and this client is too slow, the
-/// connection is told through this type to abort its request.
+/// server uses this type to make the connection abort its request.
 #[derive(Debug)]
 pub struct Transfer {
     /// The client's address. All connections from one address together may reserve only a part of a

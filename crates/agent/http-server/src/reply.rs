@@ -32,8 +32,8 @@ use super::memory::{MemoryBudget, Reservation, Transfer, held};
 /// A body shorter than this is not compressed, as in Consul 2.1.
 pub const GZIP_BYTES_MIN: usize = 1400;
 
-/// A response up to this size is not charged to the memory budget. Larger responses together may
-/// use at most [`ANSWERS_BYTES_MAX`].
+/// A response up to this size needs no reservation in the memory budget for large responses, whose
+/// size is [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
 /// A response that reuses a cached body of at most this size is not charged to the memory budget,

@@ -30,7 +30,8 @@ pub const WRITE_STALL_MAX: Duration = Duration::from_secs(30);
 pub const WRITE_BYTES_MIN: usize = 64 << 10;
 
 /// If a client shuts down its sending side after a request, the connection stays open this long for
-/// the response to begin. That is enough time for every request except a blocking query.
+/// the response to begin. That is enough time for ordinary requests, but a blocking query may take
+/// longer.
 const HALF_CLOSE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The longest pause between two chunks of a streamed response, once the client has closed its

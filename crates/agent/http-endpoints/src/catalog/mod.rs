@@ -310,8 +310,8 @@ impl<'a, T: Default> Read<'a, T> {
     }
 
     /// Makes the response to a `?cached` request include the `X-Cache` and `Age` headers. Call this
-    /// for the endpoints that a Consul agent can answer from its local cache. Tribune only imitates
-    /// the headers: the data is read as for any other request.
+    /// for the endpoints that a Consul agent can answer from its local cache. This method affects
+    /// only the headers, and not where the data comes from.
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {

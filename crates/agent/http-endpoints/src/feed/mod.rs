@@ -30,8 +30,9 @@ const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// A batch of changes up to this size is encoded once for all clients. A larger one is encoded in
-/// parts for each client, so that its whole encoding need not stay in memory.
+/// A batch of changes up to this size is encoded once for all clients that need no filtering or
+/// address translation. A larger one is encoded in parts for each client, so that its whole
+/// encoding need not stay in memory.
 const SHARED_BYTES_MAX: usize = 16 << 10;
 /// The most that one batch counts against the memory budget for responses. The cap is safe, because
 /// a batch mostly holds pointers to rows that are in memory anyway.

@@ -235,8 +235,9 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
 }
 
 /// Lists the status of everything on this node that syncs KV keys to files or programs, including
-/// which version of the keys it has. There is one entry for each `sync` block in the agent's
-/// configuration, and one for each `tribune sync` or `tribune run` process.
+/// which version of the keys it has. The entries come from the `sync` blocks in the agent's
+/// configuration, and from the `tribune sync` and `tribune run` processes that report to this
+/// agent.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let permissions = access::permissions(&api, &call.caller).await?;
     let mut statuses = api.reports.report(&api.config.node.name).syncs;

@@ -478,7 +478,8 @@ fn to_wire(rollout: &Rollout) -> wire::Rollout {
     }
 }
 
-/// Stops the staged rollout under a KV prefix, and undoes its changes.
+/// Stops the staged rollout under a KV prefix, and undoes its changes. Keys that the rollout has
+/// already written are restored only if no other write has changed any of them since.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let id = number(&call, "id")?.map(Index);

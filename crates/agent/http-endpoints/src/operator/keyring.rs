@@ -258,9 +258,9 @@ async fn cut_off_servers(
         // change, so block the change.
         return Err(ClusterError::UnknownRequest.into());
     };
-    // Find the servers that are in fact running, although gossip may consider them dead. Among the
-    // connection tests in `tests`, those of the kind `Link::Key` show this, because they use a
-    // server's RPC port instead of its gossip port.
+    // Find the servers that are in fact running, although gossip may consider them dead. The
+    // connection tests of the kind `Link::Key` show this, because they use a server's RPC port
+    // instead of its gossip port.
     let reached: Vec<_> = tests
         .iter()
         .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)

@@ -80,8 +80,8 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
     !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Makes sure that a streamed response body is sent in full, even if the client shuts down its
-/// sending side of the connection.
+/// Lets a streamed response body continue even if the client shuts down its sending side of the
+/// connection.
 ///
 /// The connection stays open after such a shutdown only while the flag `awaits_answer` is set. This
 /// function keeps the flag set until the stream ends. For a body that is not streamed, it clears
