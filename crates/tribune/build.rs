@@ -7,7 +7,7 @@ use std::process::Command;
 fn main() {
     // Unpacked sources may lie inside some other repository, whose commit must not be used.
     let is_tracked = git(&["ls-files", "--error-unmatch", "build.rs"]).is_some();
-    let git_if_tracked = |arguments: &[&str]| git(arguments).filter(|_| is_tracked);
+    let git_if_tracked = |arguments: &[&str]| if is_tracked { git(arguments) } else { None };
     for (variable, arguments) in [("TRIBUNE_REVISION", REVISION), ("TRIBUNE_BUILD_DATE", DATE)] {
         println!("cargo::rerun-if-env-changed={variable}");
         let given = std::env::var(variable).ok();

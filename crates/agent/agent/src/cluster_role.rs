@@ -47,7 +47,6 @@ use tribune_server::{
     ServerControl, ServerFailure,
 };
 
-use crate::data_dir::persistent_path;
 use crate::readiness::StartingAgent;
 use crate::run::spawn_until;
 
@@ -249,7 +248,7 @@ impl ClientPart {
         } else {
             None
         };
-        let data_dir = persistent_path(config).map(Path::to_owned);
+        let data_dir = config.persistent_dir().map(Path::to_owned);
         let server_port_access = new_port_access(config, parts);
         if config.join.agents.is_empty() {
             tracing::warn!(
@@ -356,7 +355,7 @@ fn spawn_announcers(
     let cluster_tag = server.watch_cluster();
     let disk = server.watch_disk();
     let pool = parts.membership.lan.clone();
-    if let Some(data_dir) = persistent_path(config) {
+    if let Some(data_dir) = config.persistent_dir() {
         let announce_space = free_space::announce(pool.clone(), data_dir.to_owned());
         spawn_until(shutdown, tasks, announce_space);
     }

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::future::pending;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -50,7 +50,7 @@ impl Data {
             takeover.configure(config);
         }
         let node_id = uuid::Uuid::try_parse(&config.node.id).ok();
-        let Some(path) = persistent_path(config) else {
+        let Some(path) = config.persistent_dir() else {
             return Ok(Data {
                 identity: Identity::fresh(node_id),
                 dir: None,
@@ -79,15 +79,6 @@ impl Data {
             import,
         })
     }
-}
-
-/// Returns the path of the data directory, or `None` if the agent stores nothing on disk. An agent
-/// in dev mode ignores a configured directory.
-pub fn persistent_path(config: &RuntimeConfig) -> Option<&Path> {
-    if config.dev {
-        return None;
-    }
-    config.role.data_dir.as_deref()
 }
 
 /// Retries `attempt` for a few seconds while another process uses the data directory, because that

@@ -605,7 +605,7 @@ fn spawn_server_tasks(
     if api.security.audit.is_on() {
         spawn_until(shutdown, tasks, audit_session_ends(api.clone()));
     }
-    let data_dir = data_dir::persistent_path(&api.config).map(Path::to_owned);
+    let data_dir = api.config.persistent_dir().map(Path::to_owned);
     let sampler = sampling::run(server.clone(), registry.clone(), data_dir.clone());
     spawn_until(shutdown, tasks, sampler);
     if let Some(path) = data_dir {

@@ -3,6 +3,7 @@
 //! compute the others.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value as Json;
@@ -72,6 +73,15 @@ pub struct RuntimeConfig {
 }
 
 impl RuntimeConfig {
+    /// Returns the data directory, or `None` if the agent stores nothing on disk. An agent in dev
+    /// mode ignores a configured directory.
+    pub fn persistent_dir(&self) -> Option<&Path> {
+        if self.dev {
+            return None;
+        }
+        self.role.data_dir.as_deref()
+    }
+
     /// Returns all configured load balancers: first those without a routing table, then those with
     /// one.
     pub fn balancers(&self) -> Vec<BalancerConfig> {

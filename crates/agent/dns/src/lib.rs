@@ -100,7 +100,7 @@ fn respond(
     transport: Transport,
     source: &Source,
     shuffler: &mut Shuffler,
-    record_cache: Option<&mut RecordSets>,
+    mut record_cache: Option<&mut RecordSets>,
 ) -> (Option<u16>, Response) {
     let request = match request::parse(packet) {
         Ok(request) => request,
@@ -120,8 +120,9 @@ fn respond(
         return (None, Response::Answer(bytes));
     }
 
-    let may_use_cache = is_cacheable(&request, limits, source);
-    let mut record_cache = record_cache.filter(|_| may_use_cache);
+    if !is_cacheable(&request, limits, source) {
+        record_cache = None;
+    }
     if let Some(cache) = &mut record_cache
         && let Some(bytes) = cache.answer(&request, limits, source, shuffler)
     {

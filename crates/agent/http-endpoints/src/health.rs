@@ -15,7 +15,7 @@ use tribune_state::filter::{CHECK, INSTANCE};
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{NodeName, ServiceName};
 
-use crate::catalog::{HEALTH_VIEW, Read, ReadSpec, service_read};
+use crate::catalog::{HEALTH_SLOT, Read, ReadSpec, service_read};
 
 // Which of the parameters `filter`, `node-meta` and `near` each kind of route supports.
 const INSTANCES: ReadSpec = ReadSpec {
@@ -65,7 +65,7 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     let is_cached_or_blocking = read.options.cached || read.options.read.wait.is_some();
     read.is_streamed = !bypasses_streaming && is_cached_or_blocking;
     read.from_agent_view()
-        .list(HEALTH_VIEW, Piece::Health)
+        .list(HEALTH_SLOT, Piece::Health)
         .await
 }
 
@@ -85,7 +85,7 @@ pub async fn ingress(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let connect = false;
     let wanted = wanted_instances(&call, connect)?;
     Read::begin(&api, &call, query::ingress(wanted), INSTANCES)?
-        .list(HEALTH_VIEW, Piece::Health)
+        .list(HEALTH_SLOT, Piece::Health)
         .await
 }
 
@@ -126,6 +126,6 @@ async fn checks(
     spec: ReadSpec,
 ) -> Result<Reply, HttpError> {
     Read::begin(api, call, checks_query, spec)?
-        .list(HEALTH_VIEW, Piece::Check)
+        .list(HEALTH_SLOT, Piece::Check)
         .await
 }

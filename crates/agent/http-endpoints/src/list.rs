@@ -38,7 +38,7 @@ const TIME_STEP_S: u32 = 60;
 
 /// A query result can cache several JSON encodings of itself, each under a number. A list has only
 /// one encoding, and this is its number.
-const ONLY_VIEW: usize = 0;
+const ONLY_SLOT: usize = 0;
 
 /// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -176,12 +176,12 @@ fn index_of(listed: &Rows<Listed>) -> Index {
 fn encode_page(listed: &Rows<Listed>, layout: Layout) -> Reply {
     let answer = listed.shared();
     match &**listed {
-        Listed::Services(page) => encode(answer, ONLY_VIEW, layout, || page),
-        Listed::FoldedServices(page) => encode(answer, ONLY_VIEW, layout, || with_sidecars(page)),
-        Listed::Instances(page) => encode(answer, ONLY_VIEW, layout, || page),
-        Listed::Nodes(page) => encode(answer, ONLY_VIEW, layout, || page),
-        Listed::Checks(page) => encode(answer, ONLY_VIEW, layout, || page),
-        Listed::Keys(page) => encode(answer, ONLY_VIEW, layout, || page),
+        Listed::Services(page) => encode(answer, ONLY_SLOT, layout, || page),
+        Listed::FoldedServices(page) => encode(answer, ONLY_SLOT, layout, || with_sidecars(page)),
+        Listed::Instances(page) => encode(answer, ONLY_SLOT, layout, || page),
+        Listed::Nodes(page) => encode(answer, ONLY_SLOT, layout, || page),
+        Listed::Checks(page) => encode(answer, ONLY_SLOT, layout, || page),
+        Listed::Keys(page) => encode(answer, ONLY_SLOT, layout, || page),
     }
 }
 

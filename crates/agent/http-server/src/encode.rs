@@ -1,7 +1,7 @@
 //! Encodes the answer to a query once for all requests that share it.
 //!
 //! The answer caches each of its encodings under a number, called a *form*. Each JSON
-//! representation (*view*) has four consecutive forms: compact, compact and compressed, pretty, and
+//! representation has a numbered *slot* of four forms: compact, compact and compressed, pretty, and
 //! pretty and compressed.
 
 use std::convert::Infallible;
@@ -17,13 +17,13 @@ use super::reply::{self, PackedBody, Reply};
 
 /// Each JSON representation of a query result is cached in four variants: compact or
 /// pretty-printed, each with and without gzip.
-const FORMS_PER_VIEW: usize = 4;
+const FORMS_PER_SLOT: usize = 4;
 
 /// Encodes an answer as JSON, only once for all requests that share it. An answer may have several
-/// JSON representations, and `view` is the number of the one that `render` produces.
+/// JSON representations, and `slot` is the number of the one that `render` produces.
 pub fn encode<T: Serialize>(
     shared: &Arc<SharedAnswer>,
-    view: usize,
+    slot: usize,
     layout: Layout,
     render: impl FnOnce() -> T,
 ) -> Reply {
@@ -31,7 +31,7 @@ pub fn encode<T: Serialize>(
         let no_reservation = None;
         Ok::<_, Infallible>((to_json(&render(), layout), no_reservation))
     };
-    let Ok(reply) = encode_with(shared, view, layout, render_bytes);
+    let Ok(reply) = encode_with(shared, slot, layout, render_bytes);
     reply
 }
 
@@ -44,11 +44,11 @@ pub fn encode<T: Serialize>(
 /// If `render` fails.
 pub fn encode_with<B: Into<Bytes>, E>(
     shared: &Arc<SharedAnswer>,
-    view: usize,
+    slot: usize,
     layout: Layout,
     render: impl FnOnce() -> Result<(B, Option<Reservation>), E>,
 ) -> Result<Reply, E> {
-    let form = plain_form(view, layout);
+    let form = plain_form(slot, layout);
     // If the JSON is not cached yet, this request builds it, and its client is charged for the
     // memory. On a cache hit, this stays `None`.
     let mut memory_charge = None;
@@ -71,11 +71,11 @@ pub fn encode_with<B: Into<Bytes>, E>(
 }
 
 /// A query result caches each of its encodings under a number. This returns the number for one
-/// uncompressed JSON encoding. `view` selects one of the JSON structures in which endpoints present
+/// uncompressed JSON encoding. `slot` selects one of the JSON structures in which endpoints present
 /// the result, and `layout` selects compact or pretty printing.
 ///
 /// The same JSON in compressed form is cached under the next higher number.
-pub fn plain_form(view: usize, layout: Layout) -> usize {
+pub fn plain_form(slot: usize, layout: Layout) -> usize {
     let layout_offset = if layout == Layout::Pretty { 2 } else { 0 };
-    view * FORMS_PER_VIEW + layout_offset
+    slot * FORMS_PER_SLOT + layout_offset
 }

@@ -34,7 +34,7 @@ use tribune_state::{Caller, Index, Source, query};
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
-use crate::{LanPool, refused_agents, storage};
+use crate::{LanPool, refused_agents};
 
 /// How long this server waits for another gossip member's list of members, before it asks a
 /// different member.
@@ -76,7 +76,7 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(TRIBUNE_ROLE.to_owned(), role.to_owned());
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
-        let claim = stepping_back::recall(storage::data_dir(config));
+        let claim = stepping_back::recall(config.persistent_dir());
         tags.insert(SERVES_CONSUL.to_owned(), claim.to_string());
     }
     if config.role.server && config.join.starts_in_standby {

@@ -8,8 +8,6 @@ use tribune_config::runtime::JoinConfig;
 use tribune_gossip::{GossipKey, Keyring};
 use tribune_gossip_driver::keys;
 
-use crate::storage;
-
 /// Returns the initial keyring for the pool `lan` or `wan`, and the file in which later changes to
 /// the keys are saved. Once that file exists, it takes precedence over the `encrypt` setting.
 ///
@@ -24,7 +22,9 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
     let file = if config.join.disable_keyring_file {
         None
     } else {
-        storage::data_dir(config).map(|dir| dir.join(keyring_file(pool)))
+        config
+            .persistent_dir()
+            .map(|dir| dir.join(keyring_file(pool)))
     };
     let saved_keys = match &file {
         Some(file) => keys::read(file)?,

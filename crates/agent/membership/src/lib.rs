@@ -21,7 +21,6 @@ mod removed_datacenters;
 pub mod self_registration;
 pub mod served_agents;
 mod stepping_back;
-mod storage;
 mod wan_clusters;
 pub mod wan_pool;
 

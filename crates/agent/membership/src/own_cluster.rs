@@ -21,7 +21,6 @@ use tribune_replica::disk_health::DiskHealth;
 use tribune_server::Identity;
 
 use crate::LanPool;
-use crate::storage::data_dir;
 
 /// The error with which a server stops when its own cluster is new and empty, and it finds an
 /// established cluster in the gossip pool. The server then restarts and joins the established
@@ -55,7 +54,7 @@ pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
 /// Returns the cluster that this agent belonged to before it started, if its data directory has
 /// one.
 pub fn remembered(config: &RuntimeConfig) -> Option<RememberedCluster> {
-    match own_cluster::read(data_dir(config)?) {
+    match own_cluster::read(config.persistent_dir()?) {
         Ok(remembered) => remembered,
         Err(error) => {
             tracing::warn!(
@@ -95,8 +94,9 @@ pub fn joins_others(config: &RuntimeConfig) -> bool {
     {
         return true;
     }
-    let earlier_agents =
-        data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
+    let earlier_agents = config
+        .persistent_dir()
+        .and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
     earlier_agents.is_some_and(|agents| !agents.is_empty())
 }
 
@@ -139,7 +139,7 @@ pub async fn publish<T>(
         let lasting_id = tag.cluster().filter(|id| !id.is_temporary);
         let to_save = lasting_id.map(|id| RememberedCluster { id, earlier, size });
         if let Some(remembered) = to_save
-            && let Some(dir) = data_dir(&config)
+            && let Some(dir) = config.persistent_dir()
             && last_saved != Some(remembered)
         {
             last_saved = Some(remembered);

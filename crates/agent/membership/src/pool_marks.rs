@@ -10,8 +10,6 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::known_agents::{self, LAN};
 
-use crate::storage;
-
 /// This file exists in the data directory if this server found Consul's servers in the gossip pool
 /// while its own cluster was new. After a restart, it reminds the server that its cluster must
 /// reject writes until Consul's data has been migrated.
@@ -64,7 +62,7 @@ fn set_marker(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
 /// If [`check_label`] fails, or the marker file cannot be changed.
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     check_label(config)?;
-    match storage::data_dir(config) {
+    match config.persistent_dir() {
         Some(dir) => set_marker(dir, SHARES_POOL, config.join.serves_consul_agents),
         None => Ok(()),
     }
@@ -78,7 +76,7 @@ pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
 /// If `serve_consul_agents` has changed since the last start, `gossip_label` is not set, and this
 /// agent knows other agents.
 pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    let Some(dir) = storage::data_dir(config) else {
+    let Some(dir) = config.persistent_dir() else {
         return Ok(());
     };
     let serves_consul_now = config.join.serves_consul_agents;

@@ -34,7 +34,7 @@ use tribune_sorted::SortedSet;
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::remembered_agents::use_disk;
-use crate::{LanPool, keyring, removed_datacenters, self_registration, storage};
+use crate::{LanPool, keyring, removed_datacenters, self_registration};
 
 /// This server's membership in the WAN gossip pool.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ impl WanPool {
             },
             timing: timing(&config.join),
         };
-        let data_dir = storage::data_dir(config).map(Path::to_owned);
+        let data_dir = config.persistent_dir().map(Path::to_owned);
         let gossip = Gossip::start(sockets, settings, key_file)?;
         let saved_servers = use_disk(data_dir.clone(), known_agents::read_servers).await;
         let saved_servers = saved_servers.unwrap_or_default();

@@ -239,6 +239,15 @@ impl Console {
         wait_for(request, failure)
     }
 
+    /// Sends a request whose answer the command can do without, and blocks until the response
+    /// arrives. Returns `None` if the request fails.
+    pub fn try_wait<T, E: Display>(
+        &self,
+        request: impl IntoFuture<Output = Result<T, E>>,
+    ) -> Option<T> {
+        self.wait(request, "").ok()
+    }
+
     /// Creates a console with the given streams and environment variables, for tests of commands.
     pub fn for_test(
         out: impl Write + 'static,

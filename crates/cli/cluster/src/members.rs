@@ -57,9 +57,6 @@ const STATUS_LEFT: i64 = 3;
 const TRIBUNE_BUILD_SUFFIX: &str = ":tribune";
 const PARTITION_TAG: &str = "ap";
 const SEGMENT_TAG: &str = "segment";
-/// `Console::wait` requires a prefix for its error message. This placeholder is for calls whose
-/// error is discarded and never printed.
-const UNSHOWN_ERROR_PREFIX: &str = "";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let status_pattern = compile_status_pattern(flags.text_or("status", ""))?;
@@ -95,7 +92,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // The warning about a missing leader appears only on a terminal, so that scripts get Consul's
     // output.
     if console.is_terminal()
-        && let Ok(agent_info) = console.wait(client.agent().itself(), UNSHOWN_ERROR_PREFIX)
+        && let Some(agent_info) = console.try_wait(client.agent().itself())
         && let Some(cause) = agent_info
             .stats
             .get("consul")

@@ -26,11 +26,6 @@ use tribune_state::secret::HIDDEN;
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
-/// The initial value of `RowVersion::branch`. A datacenter that rejects a conflicting write gives
-/// the row that it keeps a random `branch` number, unlike that of any other datacenter. The number
-/// tells the others that this row conflicts with theirs, and is not a later edit of it.
-const UNBRANCHED: u64 = 0;
-
 /// The changes that this datacenter must store after one response from the datacenter that it
 /// replicates from (the source).
 #[derive(Debug, Default)]
@@ -205,7 +200,7 @@ impl CopyPlan {
             // move the update into this change, which would otherwise put the old version back.
             let version = self.take_planned_version(&id).unwrap_or(local.version);
             self.rows
-                .push(RowChange::Merge(with_kept_name(displaced), version));
+                .push(RowChange::Merge(renamed_copy(displaced), version));
         }
     }
 
@@ -277,7 +272,7 @@ fn overwrites_local_row(
 
 /// Returns a renamed copy of a local policy or role, for when a replicated row has the same name.
 /// The new name includes the last eight characters of the row's id.
-pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
+pub(crate) fn renamed_copy(row: &AclRow) -> CopiedRow {
     let id_suffix = row
         .id
         .get(row.id.len().saturating_sub(8)..)
@@ -794,14 +789,14 @@ impl Planner<'_> {
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
-                let has_branched = branch != UNBRANCHED;
+                let has_branched = branch != RowVersion::NO_BRANCH;
                 !has_branched || learns_writes
             }
         };
         let branch = if needs_new_branch {
             // The `branch` number tells other datacenters that our version of the row conflicts
             // with theirs. It is random, so that two datacenters do not pick the same one.
-            self.context.random.max(UNBRANCHED + 1)
+            self.context.random.max(RowVersion::NO_BRANCH + 1)
         } else {
             branch
         };

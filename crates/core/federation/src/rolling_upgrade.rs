@@ -24,9 +24,6 @@ use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
 use crate::{CopyError, ServerContext};
 
-/// The index with which a check-and-set write requires that the key does not exist.
-const ABSENT_KEY_INDEX: Index = Index(0);
-
 /// All current rows of another datacenter, read with the queries that *earlier* versions of
 /// Tribune understand. Those queries return only the rows' content, without the version vectors
 /// that normal replication uses.
@@ -140,7 +137,7 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
         .view
         .kv()
         .get(&key)
-        .map_or(ABSENT_KEY_INDEX, |row| row.modify_index);
+        .map_or(Index::ABSENT, |row| row.modify_index);
     let set = KvSet {
         key,
         value: origin.to_owned().into(),
@@ -367,10 +364,7 @@ fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
 fn key_edit(change: Change) -> Option<Edit> {
     let old = key_row(change.old);
     let new = key_row(change.new);
-    let expected = Some(
-        old.as_ref()
-            .map_or(ABSENT_KEY_INDEX, |old| old.modify_index),
-    );
+    let expected = Some(old.as_ref().map_or(Index::ABSENT, |old| old.modify_index));
     Some(Edit {
         is_delete: new.is_none(),
         row: new.or(old)?,

@@ -28,7 +28,7 @@ use crate::context::command;
 use crate::differences::{kind_and_name, may_be_promoted_early, need};
 use crate::logins::awaits_primary;
 use crate::parts::{Parts, batches};
-use crate::plan::with_kept_name;
+use crate::plan::renamed_copy;
 
 /// The wildcard with which an operator selects all rows when resolving replication conflicts.
 const ALL_ROWS: &str = "*";
@@ -493,9 +493,9 @@ fn with_free_name(
     if is_name_free {
         return row.clone();
     }
-    // The name is taken, so return a renamed copy of the row. `with_kept_name` adds the end of the
+    // The name is taken, so return a renamed copy of the row. `renamed_copy` adds the end of the
     // row's id to the name, which lets the primary keep both rows.
-    with_kept_name(acl_row)
+    renamed_copy(acl_row)
 }
 
 /// Checks that the primary's configuration entries will still be valid once our versions of those

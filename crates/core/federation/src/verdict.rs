@@ -17,13 +17,8 @@ use tribune_sorted::SortedSet;
 use tribune_state::acl::{AclKind, AclRow};
 use tribune_state::replication::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, Era, IntentionId, Lineage, RowId,
-    VersionedRow,
+    RowVersion, VersionedRow,
 };
-
-/// The initial value of a row's `branch` number. A datacenter that rejects a conflicting write
-/// gives the row that it keeps a random number, unlike that of any other datacenter. The number
-/// tells the others that this row conflicts with theirs, and is not a later edit of it.
-const NO_BRANCH: u64 = 0;
 
 /// How the source datacenter relates to the rows that we already have. This decides whether its
 /// writes may overwrite our rows.
@@ -599,7 +594,7 @@ fn has_same_permissions(row: &AclRow, other: &AclRow) -> bool {
 /// has won a conflict, and the losing write may have been ours.
 fn may_have_rejected_our_write(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
-    let has_branched = source_branch != NO_BRANCH;
+    let has_branched = source_branch != RowVersion::NO_BRANCH;
     let is_copy_on_that_branch = copy.is_some_and(|copy| copy.version.branch == source_branch);
     has_branched && !is_copy_on_that_branch
 }

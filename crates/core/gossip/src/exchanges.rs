@@ -192,7 +192,9 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
     let Some(purpose) = state.exchanges.open.remove(&id) else {
         return;
     };
-    let result = reply.and_then(|bytes| read_reply(state, &purpose, bytes));
+    let result = reply
+        .map_err(ExchangeError::NoReply)
+        .and_then(|bytes| read_reply(state, &purpose, bytes));
     match purpose {
         Purpose::Join(id, address) => on_join_reply(state, id, address, result),
         // A node does not acknowledge a ping for another name. So a successful reply shows that a
@@ -213,16 +215,27 @@ enum Reply {
     Other,
 }
 
-/// Decodes and applies the reply to a TCP request. The error is the reason, in words, why the reply
-/// is invalid or why either side refuses the other.
-fn read_reply(state: &mut State, purpose: &Purpose, bytes: &[u8]) -> Result<Reply, String> {
+/// Why a TCP request to another node has failed.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    /// The connection failed or timed out, for the reason that the driver gives.
+    #[error("{0}")]
+    NoReply(String),
+    #[error(transparent)]
+    InvalidReply(#[from] WireError),
+    #[error("the node refuses: {0}")]
+    RefusedByPartner(String),
+    /// This node does not accept the pool that the other node belongs to.
+    #[error(transparent)]
+    PartnerRefused(#[from] JoinRefusal),
+}
+
+/// Decodes and applies the reply to a TCP request.
+fn read_reply(state: &mut State, purpose: &Purpose, bytes: &[u8]) -> Result<Reply, ExchangeError> {
     let is_request = false;
-    let message = state
-        .envelope
-        .open_stream(bytes, is_request)
-        .map_err(|error| error.to_string())?;
-    match StreamMessage::decode(&message).map_err(|error| error.to_string())? {
-        StreamMessage::Error(text) => Err(format!("the node refuses: {text}")),
+    let message = state.envelope.open_stream(bytes, is_request)?;
+    match StreamMessage::decode(&message)? {
+        StreamMessage::Error(text) => Err(ExchangeError::RefusedByPartner(text.to_string())),
         StreamMessage::Ack(sequence) => {
             probes::on_stream_ack(state, sequence);
             Ok(Reply::Other)
@@ -230,10 +243,10 @@ fn read_reply(state: &mut State, purpose: &Purpose, bytes: &[u8]) -> Result<Repl
         StreamMessage::PushPull(reply) => {
             let partner = partner_of(state, &reply);
             if matches!(purpose, Purpose::Join(..)) {
-                check_names_and_tags(state, &reply).map_err(|error| error.to_string())?;
+                check_names_and_tags(state, &reply)?;
             }
             reclaim_own_name(state, &reply);
-            merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
+            merge(state, &reply, Topic::OldLiveness)?;
             if partner.is_some() {
                 mark_pool_known(state);
             }
@@ -248,7 +261,7 @@ fn on_join_reply(
     state: &mut State,
     id: JoinId,
     address: SocketAddr,
-    result: Result<Reply, String>,
+    result: Result<Reply, ExchangeError>,
 ) {
     let has_reached_partner = matches!(result, Ok(Reply::StateOf(_)));
     if has_reached_partner {
@@ -260,7 +273,10 @@ fn on_join_reply(
         match result {
             Ok(Reply::StateOf(partner)) => join.result.reached.push(partner),
             Ok(Reply::Other) => {}
-            Err(reason) => join.result.failures.push((address.to_string(), reason)),
+            Err(error) => join
+                .result
+                .failures
+                .push((address.to_string(), error.to_string())),
         }
     }
     finish_join(state, id);

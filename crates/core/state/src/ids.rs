@@ -21,6 +21,12 @@ pub struct LogIndex(pub u64);
 #[serde(transparent)]
 pub struct Index(pub u64);
 
+impl Index {
+    /// The modify index of a key that does not exist. A check-and-set write with this index succeeds
+    /// only if it creates the key.
+    pub const ABSENT: Index = Index(0);
+}
+
 /// The interned id of a namespace and partition. Only the default exists today.
 /// docs/adr/0007-tenancy-seam.md explains where it belongs in stored data and in the tables.
 #[derive(

@@ -23,7 +23,6 @@ use tribune_local_services::{CatalogAccess, Local, Prober};
 use tribune_membership::self_registration;
 use tribune_server::Identity;
 
-use crate::data_dir::persistent_path;
 use crate::rlimit;
 
 /// Starts the agent's services and checks.
@@ -46,7 +45,7 @@ pub fn start(
         ..local_service_settings(config, node, random_bytes())
     };
     warn_of_names(config);
-    let data_dir = persistent_path(config);
+    let data_dir = config.persistent_dir();
     Local::start(
         settings,
         data_dir,

@@ -38,7 +38,6 @@ use self::in_process::InProcess;
 use self::lifecycle::{Balancer, Description, PreparedSettings, is_same_kind};
 pub use self::ports::listen;
 use self::socket_reuse::ListenerPosition;
-use crate::data_dir::persistent_path;
 
 /// The running load balancers.
 pub struct LoadBalancers {
@@ -356,7 +355,7 @@ impl Owner<'_> {
             zone: node.zone.clone(),
             ..Instance::default()
         };
-        let data_dir = persistent_path(config).map(Path::to_owned);
+        let data_dir = config.persistent_dir().map(Path::to_owned);
         Location {
             instance,
             datacenter: node.datacenter.clone(),

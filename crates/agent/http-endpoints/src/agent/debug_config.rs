@@ -18,7 +18,7 @@ use tribune_config::runtime::ListenAddress;
 use tribune_http_api::Api;
 use tribune_membership::self_registration::{Build, first_port, tagged_addresses};
 
-use super::revision;
+use super::{PORT_DISABLED, revision};
 
 /// Every field of `DebugConfig` with its default value. Tools that read it expect all the fields.
 ///
@@ -28,9 +28,6 @@ const DEFAULTS: &str = include_str!("debug_config.json");
 /// Maps each field of `DebugConfig` to the configuration key that supplies its value. The JSON is
 /// nested in the same way as `DEFAULTS`.
 const KEYS: &str = include_str!("debug_config_keys.json");
-
-/// The port number that is shown for a listener that is turned off.
-const PORT_DISABLED: i32 = -1;
 
 pub fn debug_config(api: &Api) -> Map<String, Value> {
     let mut document: Value = serde_json::from_slice(DEFAULTS.as_bytes()).unwrap_or_default();

@@ -43,7 +43,7 @@ const STATS: &str = include_str!("stats.json");
 /// that endpoint, and runs the Envoy image of the first version. Our tests run that version too.
 const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
-/// The port number that is reported for a gRPC listener that is not open.
+/// The port number that is reported for a listener that is turned off.
 const PORT_DISABLED: i32 = -1;
 
 /// Returns the commit that this program was built from. Consul always reports a revision, so a

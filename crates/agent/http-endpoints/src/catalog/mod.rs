@@ -45,9 +45,9 @@ pub use self::register::{deregister, register};
 const CATALOG_SLOT: usize = 0;
 /// The cache slot for the JSON of the health endpoints, which encode the same query result
 /// differently from the catalog endpoints.
-pub const HEALTH_VIEW: usize = 1;
+pub const HEALTH_SLOT: usize = 1;
 /// A query result caches its JSON in numbered slots. This slot is for a node's services as a list
-/// instead of a map. `HEALTH_VIEW` has the same number, which is safe because the health endpoints
+/// instead of a map. `HEALTH_SLOT` has the same number, which is safe because the health endpoints
 /// never query a node's services.
 const LIST_SLOT: usize = 1;
 /// A number past the last of a query result's cache slots, which turns the caching of its JSON off.

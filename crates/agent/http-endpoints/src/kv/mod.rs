@@ -42,7 +42,7 @@ use crate::kv::audited_keys::ChangedKeys;
 const UNRESERVED_BYTES_MAX: usize = 4 << 20;
 /// A query result can cache several JSON encodings of itself, each under a number. A KV result has
 /// only one encoding, and this is its number.
-const ONLY_JSON_VIEW: usize = 0;
+const ONLY_SLOT: usize = 0;
 /// The response header that warns of an invalid key. Source: Consul's behaviour, as recorded in
 /// transcripts/kv/names.txt.
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
@@ -96,7 +96,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         None
     };
     let layout = api.layout(&call.params);
-    let reply = encode_with(rows.shared(), ONLY_JSON_VIEW, layout, || {
+    let reply = encode_with(rows.shared(), ONLY_SLOT, layout, || {
         let json = rows_json(&rows).map_err(|error| HttpError::internal(error.to_string()))?;
         Ok::<_, HttpError>((layout.apply(json), reservation))
     })?;
@@ -154,7 +154,7 @@ async fn list_names(
     let render = || found.iter().map(Key::to_string).collect::<Vec<_>>();
     Ok(meta.put(encode(
         found.shared(),
-        ONLY_JSON_VIEW,
+        ONLY_SLOT,
         api.layout(&call.params),
         render,
     )))

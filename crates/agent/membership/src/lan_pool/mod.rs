@@ -41,7 +41,7 @@ use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::own_tags::OwnTags;
 use crate::remembered_agents::{self, use_disk};
 use crate::served_agents::ServedAgents;
-use crate::{consul_agents, own_cluster, refused_agents, self_registration, storage};
+use crate::{consul_agents, own_cluster, refused_agents, self_registration};
 
 /// The protocol versions that an agent without gossip reports for itself. A normal member reports
 /// the same ones. They are the minimum, maximum and current version for memberlist, and then the
@@ -143,7 +143,7 @@ impl LanPool {
             (None, members_without_gossip(config, &name, tags))
         };
         let data_dir = if gossip.is_some() {
-            storage::data_dir(config).map(Path::to_owned)
+            config.persistent_dir().map(Path::to_owned)
         } else {
             None
         };

@@ -10,10 +10,6 @@ use tribune_client::api::visible;
 
 use crate::members::build;
 
-/// `Console::wait` requires a prefix for its error message. This placeholder is for calls whose
-/// error is discarded and never printed.
-const UNSHOWN_ERROR_PREFIX: &str = "";
-
 pub const COMMAND: Command = Command {
     name: "operator autopilot",
     synopsis: "Shows the health of servers, and when they vote",
@@ -221,15 +217,13 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Vec::new()
     } else {
         console
-            .wait(client.agent().members(), UNSHOWN_ERROR_PREFIX)
+            .try_wait(client.agent().members())
             .unwrap_or_default()
     };
     show(console, as_json, &state, |state| {
         format_state(state, &members)
     });
-    if !as_json
-        && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), UNSHOWN_ERROR_PREFIX)
-    {
+    if !as_json && let Some(Some(backups)) = console.try_wait(client.snapshot().schedule()) {
         console.line(&format!(
             "Last Backup:                  {}",
             super::backup::summary(&backups)

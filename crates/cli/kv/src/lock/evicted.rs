@@ -15,7 +15,7 @@ use tribune_client::Error;
 use tribune_sorted::SortedMap;
 
 use super::LockRequest;
-use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
+use super::semaphore::{self, CHANGE_WAIT, READ_AT_ONCE, REQUEST_TIME_MAX, RETRY_PAUSE};
 
 /// If a lock's key is deleted while the lock is held, the next holder waits for the previous
 /// holder's session to end, but at most this long. The limit is needed because an application may
@@ -32,9 +32,6 @@ const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 /// A normal release, followed by the usual deletion of the key, can look the same to a waiting
 /// process. The interval is short so that those ordinary handovers stay fast.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The index to pass to a blocking query in order to get the current state without waiting.
-const READ_AT_ONCE: u64 = 0;
 
 /// The state of the key `.lock`, as one read has returned it.
 struct Sighting {

@@ -35,7 +35,7 @@ pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// session's lock-delay has passed.
 const LEAVE_ATTEMPTS_MAX: usize = 100;
 /// The index for a read that does not wait for a change.
-const READ_AT_ONCE: u64 = 0;
+pub(super) const READ_AT_ONCE: u64 = 0;
 
 /// The semaphore as of one read. `limit` and `holders` are the value of the key `.lock`. The other
 /// fields are not stored: `Semaphore::read` derives them from the listing of the prefix.

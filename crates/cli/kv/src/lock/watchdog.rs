@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
+use tribune_base::clock::whole_ms;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::signals::Signals;
 use tribune_os::clock::since_boot;
@@ -74,7 +75,7 @@ impl Watchdog {
             .args([
                 ARGUMENT,
                 &group.to_string(),
-                &milliseconds(deadline).to_string(),
+                &whole_ms(deadline).to_string(),
             ])
             .arg(adoption.adopter.to_string())
             .args(adoption.bystanders.iter().map(i32::to_string))
@@ -104,7 +105,7 @@ impl Watchdog {
         }
         if self
             .connection
-            .write_all(&milliseconds(deadline).to_be_bytes())
+            .write_all(&whole_ms(deadline).to_be_bytes())
             .is_ok()
         {
             self.sent_deadline = deadline;
@@ -197,8 +198,4 @@ async fn kill_all(processes: &Processes) {
             break;
         }
     }
-}
-
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

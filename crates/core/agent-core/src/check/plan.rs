@@ -194,7 +194,8 @@ fn kind_and_run(
     }
 
     // A definition with an interval but nothing to probe becomes a TCP check of its service.
-    let service_address = scope.target.filter(|_| check.interval > GoDuration::ZERO);
+    let has_interval = check.interval > GoDuration::ZERO;
+    let service_address = if has_interval { scope.target } else { None };
     refuse_contradictions(check, service_address.is_some())?;
     let address = service_address.ok_or_else(|| invalid(messages::CHECK_NEEDS_TTL))?;
     let spec = ProbeSpec::Tcp(TcpProbe {

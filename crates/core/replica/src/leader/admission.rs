@@ -164,8 +164,10 @@ impl Admission {
         self.add_ids(leader, &mut command);
         // A write can carry a note with the client's address and the reason for the change. Drop
         // the note if the cluster still uses an older log format that cannot store it.
-        let can_store_note = level >= level::LEVEL_HISTORY;
-        let note = note.filter(|_| can_store_note).unwrap_or_default();
+        let note = match note {
+            Some(note) if level >= level::LEVEL_HISTORY => note,
+            _ => Box::default(),
+        };
         // `source` normally records through which interface the write came. If no ACL token
         // identifies who made the write, store the client's IP address in `source` instead.
         let source = match note.address {

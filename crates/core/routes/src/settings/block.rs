@@ -19,6 +19,9 @@ use tribune_sorted::SortedMap;
 
 use crate::model::{Pattern, joined};
 
+/// The key to pass to `Block::error` for a mistake that concerns the whole block, not one setting.
+pub(super) const WHOLE_BLOCK: &str = "";
+
 /// An error in the settings of a load balancer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {reason}")]

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::Order as _;
 
-use super::block::{Block, SettingsError};
+use super::block::{Block, SettingsError, WHOLE_BLOCK};
 use super::certificates::NEEDS_CERTIFICATE;
 use super::{Listener, Settings, steps};
 use crate::model::{
@@ -17,9 +17,6 @@ use crate::model::{
     Priority, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget, Route, SameSite, Share,
     Split, Step, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
 };
-
-/// Pass this to `Block::error` as the key if a mistake concerns the whole block, and not one key.
-const WHOLE_BLOCK: &str = "";
 
 const TRANSPORTS: [(&str, Transport); 5] = [
     ("http", Transport::Http),

@@ -7,15 +7,11 @@ use std::time::Duration;
 use serde_json::Value;
 use tribune_sorted::SortedMap;
 
-use super::block::{Block, Setting, SettingsError};
+use super::block::{Block, Setting, SettingsError, WHOLE_BLOCK};
 use crate::model::{
     AuthServer, BackendKey, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit, InFlightLimit,
     LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step, User, is_token,
 };
-
-/// Pass this to `Block::error` as the key if a mistake concerns the whole configuration block, and
-/// no single setting in it.
-const WHOLE_BLOCK: &str = "";
 
 /// The name of a header, in lower case.
 struct HeaderName(String);

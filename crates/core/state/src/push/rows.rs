@@ -27,9 +27,6 @@ use crate::table::{Section, Table, section};
 /// name of the key follows.
 pub(super) const CONFLICT: &str = "another write has changed";
 
-/// The modify index that stands for a key that does not exist.
-const ABSENT_KEY_INDEX: Index = Index(0);
-
 /// The number of instances of each service on a node, by which a rollout notices that an instance
 /// has disappeared. Instance ids would not work, because they may change when a program restarts.
 pub type Instances = SortedMap<ServiceName, u32>;
@@ -56,7 +53,7 @@ impl Edit {
 
     /// True if `row`, the key's present row, has the expected index, or if no index is expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
-        let present_index = row.map_or(ABSENT_KEY_INDEX, |row| row.modify_index);
+        let present_index = row.map_or(Index::ABSENT, |row| row.modify_index);
         self.expected
             .is_none_or(|expected| expected == present_index)
     }

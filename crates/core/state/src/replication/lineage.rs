@@ -83,6 +83,11 @@ pub struct RowVersion {
     pub branch: u64,
 }
 
+impl RowVersion {
+    /// The `branch` of a row that has never been kept in a conflict.
+    pub const NO_BRANCH: u64 = 0;
+}
+
 /// Summarizes which writes a datacenter has made or replicated. Each cluster's log is divided into
 /// epochs, the stretches between elections, restores and recoveries. This maps the id of each epoch
 /// to the highest log index seen in it.

@@ -25,10 +25,6 @@ use crate::table::Table;
 /// delivers it later.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
-/// The value of `RowVersion::branch` for an ordinary row. The field holds a random number instead
-/// if a datacenter has kept its own content of the row and rejected a conflicting replicated write.
-const NOT_DIVERGED: u64 = 0;
-
 /// True if the global token `token` was issued by an auth method of this datacenter. Deleting an
 /// auth method revokes only those tokens.
 ///
@@ -188,7 +184,7 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
         changed: copies.own_write(RowFamily::Access, index),
         // A nonzero `branch` would mark the token as conflicting with another datacenter's version
         // of it. The operator has just resolved that conflict by copying the token here.
-        branch: NOT_DIVERGED,
+        branch: RowVersion::NO_BRANCH,
     };
     // Record that the issuer of this login token is unknown, or the token would count as issued by
     // this datacenter. `stored_at` lets `with_version` notice if the token is later changed or

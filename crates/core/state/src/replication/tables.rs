@@ -27,12 +27,6 @@ use crate::table::{Queue, Table};
 /// order to include the whole log.
 const END_OF_LOG: Index = Index(u64::MAX);
 
-/// The value of `RowVersion::branch` for an ordinary row. If a datacenter keeps its own content of
-/// a row and rejects a conflicting replicated write, it sets the field to a random number instead.
-/// That tells other datacenters that the row conflicts with theirs, and must not simply overwrite
-/// it.
-const NOT_DIVERGED: u64 = 0;
-
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
     /// The bookkeeping that lets other datacenters replicate the writes made in this one.
@@ -361,7 +355,7 @@ impl CopyTables {
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
-            branch: NOT_DIVERGED,
+            branch: RowVersion::NO_BRANCH,
         };
         if let Some((source_version, copied_at)) = self.versions.get(&id) {
             let was_recreated_here = row.create_index() > *copied_at;

@@ -403,15 +403,15 @@ impl Backends {
             };
             // Instances can define routes in their service tags. The backend of such a route gets
             // only the instances whose tags define the route.
-            let tagged =
-                declared_rows
-                    .filter(|_| slot.is_declared())
-                    .map(|among| TaggedInstances {
-                        instances: tagged_by_backend
-                            .get(&slot.key)
-                            .map_or(&[][..], Vec::as_slice),
-                        among,
-                    });
+            let tagged = match declared_rows {
+                Some(among) if slot.is_declared() => {
+                    let instances = tagged_by_backend
+                        .get(&slot.key)
+                        .map_or(&[][..], Vec::as_slice);
+                    Some(TaggedInstances { instances, among })
+                }
+                _ => None,
+            };
             let mut selection = address_rows.follow(&backend.selection(), &slot.key, tagged);
             // Backends with the same connection settings and port share what they know about each
             // instance, such as its counters and whether it is ejected.

@@ -9,6 +9,7 @@ use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::LoadBalancer;
 use tribune_balancer::route::BY_HOST;
 use tribune_routes::model::Subset;
+use tribune_routes::report::is_ejected;
 use tribune_sorted::SortedMap;
 
 use super::{LeftOutRow, Slot};
@@ -183,8 +184,4 @@ fn overrides_status(instance: &BalancedInstance, listed: &BalancedInstance) -> b
     // `out` holds the reason why an instance gets no requests.
     let gets_requests = instance.out.is_empty();
     is_ejected_longer || (gets_requests && !is_ejected(listed))
-}
-
-fn is_ejected(instance: &BalancedInstance) -> bool {
-    !instance.retry_in.to_std().is_zero()
 }
