@@ -195,13 +195,16 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     Ok(())
 }
 
-/// Merges the JSON objects `head` and `data` into one line, without parsing them. If `data` is not
-/// an object, it is left out. The line then ends with a comma and a closing brace, and is not valid
-/// JSON.
+/// Merges the JSON objects `head` and `data` into one line, without parsing them. `data` is left out
+/// if it is not an object with at least one member.
 fn merged_line(head: &str, data: &str) -> String {
-    let unclosed_head = head.trim_end_matches('}');
-    let unopened_data = data.strip_prefix('{').unwrap_or("}");
-    format!("{unclosed_head},{unopened_data}\n")
+    match data.strip_prefix('{') {
+        Some(members) if members.trim() != "}" => {
+            let unclosed_head = head.trim_end_matches('}');
+            format!("{unclosed_head},{members}\n")
+        }
+        _ => format!("{head}\n"),
+    }
 }
 
 /// Converts the flags to the description of what to watch.
@@ -354,5 +357,17 @@ mod tests {
         let expected = "Failed to parse passingonly flag: \
                         strconv.ParseBool: parsing \"x\": invalid syntax";
         assert_eq!(text("-type=key -key=w -passingonly=x"), expected);
+    }
+
+    #[test]
+    fn an_event_is_printed_as_one_json_object_whatever_its_data() {
+        let head = r#"{"Event":"kv"}"#;
+        assert_eq!(
+            merged_line(head, r#"{"Key":"a"}"#),
+            "{\"Event\":\"kv\",\"Key\":\"a\"}\n"
+        );
+        for data in ["{}", "null", ""] {
+            assert_eq!(merged_line(head, data), format!("{head}\n"));
+        }
     }
 }
