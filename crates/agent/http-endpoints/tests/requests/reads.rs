@@ -596,17 +596,45 @@ async fn why_lists_an_unsynced_instance_if_it_matches_the_filters() {
         (format!("node={node}&service-id=web1"), 1),
         ("service-id=web2".to_owned(), 0),
         ("node=another-node".to_owned(), 0),
+        ("node=&service-id=".to_owned(), 1),
+        ("limit=1&offset=0".to_owned(), 1),
         ("limit=1&offset=1".to_owned(), 0),
     ] {
         let request = format!("GET /v1/agent/why/service/web?{params}");
         let (status, text) = ask(&agent.api, &request, "").await;
         assert_eq!(status, 200, "{params}");
         let why: Why = serde_json::from_str(&text).unwrap();
+        assert!(why.known, "{params}");
         assert_eq!(why.instances.len(), expected, "{params}");
         for instance in why.instances {
             assert_eq!(instance.dns.reasons.first(), Some(&Reason::NotInCatalog));
         }
     }
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pages_of_why_count_unsynced_instances_like_any_other() {
+    let agent = Agent::start().await;
+    for id in ["web1", "web2", "web3"] {
+        let service = format!(r#"{{"ID":"{id}","Name":"web"}}"#);
+        let registered = ask(&agent.api, "PUT /v1/agent/service/register", &service).await;
+        assert_eq!(registered.0, 200);
+    }
+    let row = r#"{"Node":"node1","ServiceID":"web2"}"#;
+    let removed = ask(&agent.api, "PUT /v1/catalog/deregister", row).await;
+    assert_eq!(removed.0, 200);
+
+    let mut pages = Vec::new();
+    for offset in [0, 2] {
+        let request = format!("GET /v1/agent/why/service/web?limit=2&offset={offset}");
+        let (_, text) = ask(&agent.api, &request, "").await;
+        let why: Why = serde_json::from_str(&text).unwrap();
+        assert_eq!(why.total, Some(3));
+        let ids: Vec<_> = why.instances.into_iter().map(|row| row.id).collect();
+        pages.push(ids);
+    }
+    assert_eq!(pages, [vec!["web1", "web2"], vec!["web3"]]);
     agent.stop().await;
 }
 

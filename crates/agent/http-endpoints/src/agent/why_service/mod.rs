@@ -69,18 +69,6 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } = read_service(&api, &name, with_sidecars, &options).await?;
     let sidecars_unknown = with_sidecars && endpoints.is_none();
     let sidecars = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
-    let Selection {
-        selected,
-        total_if_paged,
-    } = select(&in_catalog, sidecars, &call.params)?;
-
-    // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
-    let bytes = response_bytes(&selected);
-    let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
-
-    // `instances` is later matched by position with `selected` and `unsynced_rows`, so it must not
-    // be reordered or shortened.
-    let mut instances = explain_selected(&api, &in_catalog, &selected, &tags);
 
     // Read the permissions only now, because they may have changed during a blocking query.
     let permissions = access::permissions(&api, &call.caller).await?;
@@ -88,16 +76,21 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some(local) if permissions.allows(Resource::Node.read(own_node)) => Some(local),
         _ => None,
     };
-    let mut unsynced_rows = Vec::new();
+    let unsynced = match readable_local {
+        Some(local) => find_unsynced(&api, local, &permissions, &name, &in_catalog),
+        None => Vec::new(),
+    };
+    let selection = select(&in_catalog, &unsynced, sidecars, &call.params)?;
+
+    // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
+    let bytes = response_bytes(&selection.in_catalog);
+    let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
+
+    // `instances` is later matched by position with `rows`, so neither may be reordered.
+    let rows = [&selection.in_catalog[..], &selection.unsynced[..]].concat();
+    let mut instances = explain_selected(&api, &in_catalog, &selection.in_catalog, &tags);
+    instances.extend(selection.unsynced.iter().copied().map(explain_unsynced));
     if let Some(local) = readable_local {
-        // Instances that have not reached the catalog yet are appended to the first page, even
-        // beyond `limit`. Later pages do not repeat them.
-        if !call.params.has("offset") {
-            unsynced_rows = find_unsynced(&api, local, &permissions, &name, &in_catalog);
-            let filter = InstanceFilter::of(&call.params);
-            unsynced_rows.retain(|instance| filter.matches(instance));
-            instances.extend(unsynced_rows.iter().map(explain_unsynced));
-        }
         add_local_details(&api, local, &mut instances).await;
     }
     for instance in &mut instances {
@@ -105,7 +98,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 
     // A service is known if it is in the catalog, or if this agent has an unsynced instance of it.
-    let known = !instances.is_empty() || !in_catalog.is_empty();
+    let known = !unsynced.is_empty() || !in_catalog.is_empty();
     let nearest = if known {
         Vec::new()
     } else {
@@ -117,13 +110,10 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
 
     let mut balancers = balancer_statuses(&api, &permissions, &name);
-    if total_if_paged.is_some() {
+    if selection.total_if_paged.is_some() {
         keep_listed_instances(&mut balancers, &instances);
     }
 
-    // The total counts only the catalog, but a page may also list unsynced instances. Do not report
-    // a total that is below the length of the page.
-    let total = total_if_paged.map(|total| total.max(instances.len()));
     let why = Why {
         service: name,
         known,
@@ -131,10 +121,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         removed,
         dns_only_passing: api.config.dns.only_passing,
         instances,
-        total,
+        total: selection.total_if_paged,
         balancers,
     };
-    let rows: Vec<_> = selected.into_iter().chain(&unsynced_rows).collect();
     let mut why = DetailedWhy::new(why, &rows, sidecars);
     why.sidecars_unknown = sidecars_unknown;
     let meta = Meta {
@@ -251,7 +240,8 @@ async fn read_service(
     })
 }
 
-/// The `node` and `service-id` parameters of a request. A missing one matches every instance.
+/// The `node` and `service-id` parameters of a request. A missing or empty one matches every
+/// instance.
 struct InstanceFilter<'a> {
     node: Option<&'a str>,
     service_id: Option<&'a str>,
@@ -260,9 +250,16 @@ struct InstanceFilter<'a> {
 impl<'a> InstanceFilter<'a> {
     fn of(params: &'a Params) -> InstanceFilter<'a> {
         InstanceFilter {
-            node: params.find("node"),
-            service_id: params.find("service-id"),
+            node: params.find("node").filter(|name| !name.is_empty()),
+            service_id: params.find("service-id").filter(|id| !id.is_empty()),
         }
+    }
+
+    fn apply<'i>(&self, instances: &'i [Instance]) -> Vec<&'i Instance> {
+        instances
+            .iter()
+            .filter(|instance| self.matches(instance))
+            .collect()
     }
 
     fn matches(&self, instance: &Instance) -> bool {
@@ -273,37 +270,48 @@ impl<'a> InstanceFilter<'a> {
     }
 }
 
-/// The catalog instances that a response shows.
+/// The instances that a response shows.
 struct Selection<'a> {
-    selected: Vec<&'a Instance>,
+    in_catalog: Vec<&'a Instance>,
+    unsynced: Vec<&'a Instance>,
     /// The number of matching instances on all pages. `None` if the request has no `limit`.
     total_if_paged: Option<usize>,
 }
 
 /// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
-/// one page of them, least healthy first.
+/// one page of them. Pages are filled with the unsynced instances first, and then with the catalog's
+/// instances from the least healthy to the healthiest.
 fn select<'a>(
     in_catalog: &'a [Instance],
+    unsynced: &'a [Instance],
     endpoints: &[Instance],
     params: &Params,
 ) -> Result<Selection<'a>, HttpError> {
     let filter = InstanceFilter::of(params);
-    let mut selected: Vec<&Instance> = in_catalog
-        .iter()
-        .filter(|instance| filter.matches(instance))
-        .collect();
+    let mut in_catalog = filter.apply(in_catalog);
+    let unsynced = filter.apply(unsynced);
     let (offset, Some(limit)) = page_range(params)? else {
         return Ok(Selection {
-            selected,
+            in_catalog,
+            unsynced,
             total_if_paged: None,
         });
     };
+
     let health = FoldedHealth::new(endpoints);
-    selected.order_by_cached_key(|instance| health.of(instance));
-    let total_if_paged = Some(selected.len());
+    in_catalog.order_by_cached_key(|instance| health.of(instance));
+    let total = unsynced.len() + in_catalog.len();
+    let catalog_offset = offset.saturating_sub(unsynced.len());
+    let unsynced: Vec<_> = unsynced.into_iter().skip(offset).take(limit).collect();
+    let catalog_limit = limit - unsynced.len();
     Ok(Selection {
-        selected: selected.into_iter().skip(offset).take(limit).collect(),
-        total_if_paged,
+        in_catalog: in_catalog
+            .into_iter()
+            .skip(catalog_offset)
+            .take(catalog_limit)
+            .collect(),
+        unsynced,
+        total_if_paged: Some(total),
     })
 }
 
