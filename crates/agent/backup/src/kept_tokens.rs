@@ -264,9 +264,9 @@ impl Primary {
     }
 }
 
-/// Finds out which global tokens this datacenter would get back from the primary datacenter, by
-/// replication, after a restore. Returns `None` if it does not replicate tokens, or if the answer
-/// cannot be determined.
+/// Finds out which global tokens this datacenter would get back from the primary datacenter after a
+/// restore. Returns `None` if it has never replicated ACL data, or if the answer cannot be
+/// determined.
 async fn find_primary(cluster: &dyn Cluster, caller: &Caller) -> Option<Primary> {
     let status = match cluster.call(ServerCall::Replication, caller.clone()).await {
         Ok(CallOutcome::Replication(status)) => status,

@@ -123,11 +123,9 @@ impl ConfigRecord {
         // An export from Tribune adds the root's key and certificate to the CA settings, and lists
         // them in `added_by_tribune`. Remove them, because the operator did not set them.
         settings.retain(|name, _| !self.added_by_tribune.contains(name));
-        // An export from Tribune adds the root's private key and certificate to the CA settings.
-        // They must be removed again, or the API would show them as the operator's settings. If
-        // Consul has restored the export and saved a new archive, `added_by_tribune` is empty,
-        // because Consul drops that field. So the export also marks its additions with the setting
-        // `EXPORTED_ROOT`, which holds the root's id and which Consul keeps.
+        // `added_by_tribune` is not part of Consul's format, so it can be lost if Consul restores
+        // the export and saves a new archive. The export therefore also marks its additions with
+        // the CA setting `EXPORTED_ROOT`, which holds the root's id.
         let exported_root = settings.shift_remove(EXPORTED_ROOT);
         if exported_root.is_some_and(|id| id == active_root.id) {
             settings.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
