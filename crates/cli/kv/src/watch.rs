@@ -195,8 +195,8 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     Ok(())
 }
 
-/// Merges the JSON objects `head` and `data` into one line, without parsing them. `data` is left out
-/// if it is not an object with at least one member.
+/// Merges the JSON objects `head` and `data` into one line, without parsing them. `data` is left
+/// out if it is not an object with at least one member.
 fn merged_line(head: &str, data: &str) -> String {
     match data.strip_prefix('{') {
         Some(members) if members.trim() != "}" => {

@@ -22,8 +22,8 @@ pub struct LogIndex(pub u64);
 pub struct Index(pub u64);
 
 impl Index {
-    /// The modify index of a key that does not exist. A check-and-set write with this index succeeds
-    /// only if it creates the key.
+    /// The modify index of a key that does not exist. A check-and-set write with this index
+    /// succeeds only if it creates the key.
     pub const ABSENT: Index = Index(0);
 }
 

@@ -279,8 +279,8 @@ struct Selection<'a> {
 }
 
 /// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
-/// one page of them. Pages are filled with the unsynced instances first, and then with the catalog's
-/// instances from the least healthy to the healthiest.
+/// one page of them. Pages are filled with the unsynced instances first, and then with the
+/// catalog's instances from the least healthy to the healthiest.
 fn select<'a>(
     in_catalog: &'a [Instance],
     unsynced: &'a [Instance],
