@@ -6,6 +6,7 @@ pub mod consul_agent;
 pub mod http;
 mod process;
 pub mod recording;
+pub mod reference;
 pub mod relay;
 
 use std::fmt::Debug;
