@@ -21,6 +21,8 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: .ci/release build "$GITHUB_REF_NAME"
+        env:
+          TRIBUNE_MANUAL_URL: ${{ vars.MANUAL_URL }}
       - uses: actions/upload-artifact@v4
         with:
           name: dist
