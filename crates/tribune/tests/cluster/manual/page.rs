@@ -1,5 +1,5 @@
 //! Parses a page of `docs/user` into steps: files to write, agents to start, commands to run and
-//! their expected output. `docs/development/tested-pages.md` has the rules. It runs nothing.
+//! their expected output. `docs/development/manual.md#tested-pages` has the rules. It runs nothing.
 
 /// One fenced block that the test executes.
 #[derive(Debug, PartialEq, Eq)]
