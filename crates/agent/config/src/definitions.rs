@@ -238,7 +238,7 @@ fn nearest(key: &str, fields: &[Field]) -> Option<String> {
 }
 
 /// Returns the name of a field as it is spelled in configuration files, in snake case.
-fn name_in_files(field: &Field) -> String {
+pub fn name_in_files(field: &Field) -> String {
     let snake_case = field.names.iter().find(|name| name.contains('_'));
     snake_case.map_or_else(|| to_snake_case(api_name(field)), |name| (*name).to_owned())
 }

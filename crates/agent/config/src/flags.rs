@@ -58,7 +58,7 @@ pub fn flags() -> Vec<Flag> {
             flags.push(Flag {
                 name,
                 is_bool: row.kind == KeyType::Bool,
-                doc: row.doc,
+                doc: row.flag_help,
             });
         }
     }

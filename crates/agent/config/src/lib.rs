@@ -2,7 +2,7 @@
 //! parses ACL policies (`acl_policy_parser`), which are written in HCL or JSON too.
 //!
 //! To add a key, add a row to a file in `keys_and_defaults/`, which explains the parts of a row. An
-//! example is `session_ttl_min "session_ttl_min" Duration "10s" : "shortest TTL of a session";`.
+//! example is `session_ttl_min "session_ttl_min" Duration "10s" : "The shortest TTL.";`.
 //! Then read `config.limits.session_ttl_min` where you need the value. If the value depends on
 //! others, or has a rule of its own, add lines to `validation` too.
 //!
@@ -215,5 +215,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     })
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

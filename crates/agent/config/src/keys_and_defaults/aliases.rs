@@ -10,42 +10,50 @@
 use super::row::{KeyType, Row, keys};
 
 pub const ALIASES: &[Row] = keys! {
-    "acl.disabled_ttl" Duration "" idle("acl.enabled decides") : "has no effect";
-    "acl_agent_master_token" Secret "" now("acl.tokens.agent_recovery") : "old name";
-    "acl_agent_token" Secret "" now("acl.tokens.agent") : "old name";
-    "acl_datacenter" Text "" now("primary_datacenter") implies("acl.enabled")
-        : "old name";
-    "acl_default_policy" Text "" now("acl.default_policy") : "old name";
-    "acl_disabled_ttl" Duration "" idle("acl.enabled decides") : "has no effect";
-    "acl_down_policy" Text "" now("acl.down_policy") : "old name";
-    "acl_enable_key_list_policy" Bool "" now("acl.enable_key_list_policy") : "old name";
-    "acl_enforce_version_8" Bool "" idle("acl.enabled decides") : "has no effect";
-    "acl_master_token" Secret "" now("acl.tokens.initial_management") : "old name";
-    "acl_replication_token" Secret "" now("acl.tokens.replication") : "old name";
-    "acl_token" Secret "" now("acl.tokens.default") : "old name";
-    "acl_ttl" Duration "" now("acl.token_ttl") : "old name";
-    "acl.tokens.agent_master" Secret "" now("acl.tokens.agent_recovery") : "old name";
-    "acl.tokens.master" Secret "" now("acl.tokens.initial_management") : "old name";
-    "ca_file" Text "" now("tls.defaults.ca_file") reload : "old name";
-    "ca_path" Text "" now("tls.defaults.ca_path") reload : "old name";
-    "cert_file" Text "" now("tls.defaults.cert_file") reload : "old name";
-    "enable_acl_replication" Bool "" now("acl.enable_token_replication") : "old name";
-    "key_file" Text "" now("tls.defaults.key_file") reload : "old name";
+    "acl.disabled_ttl" Duration "" idle("acl.enabled decides")
+        : "Left over from older versions of Consul.";
+    "acl_agent_master_token" Secret "" now("acl.tokens.agent_recovery") : "Deprecated.";
+    "acl_agent_token" Secret "" now("acl.tokens.agent") : "Deprecated.";
+    "acl_datacenter" Text "" now("primary_datacenter") implies("acl.enabled") : "Deprecated.";
+    "acl_default_policy" Text "" now("acl.default_policy") : "Deprecated.";
+    "acl_disabled_ttl" Duration "" idle("acl.enabled decides")
+        : "Left over from older versions of Consul.";
+    "acl_down_policy" Text "" now("acl.down_policy") : "Deprecated.";
+    "acl_enable_key_list_policy" Bool "" now("acl.enable_key_list_policy") : "Deprecated.";
+    "acl_enforce_version_8" Bool "" idle("acl.enabled decides")
+        : "Left over from older versions of Consul.";
+    "acl_master_token" Secret "" now("acl.tokens.initial_management") : "Deprecated.";
+    "acl_replication_token" Secret "" now("acl.tokens.replication") : "Deprecated.";
+    "acl_token" Secret "" now("acl.tokens.default") : "Deprecated.";
+    "acl_ttl" Duration "" now("acl.token_ttl") : "Deprecated.";
+    "acl.tokens.agent_master" Secret "" now("acl.tokens.agent_recovery") : "Deprecated.";
+    "acl.tokens.master" Secret "" now("acl.tokens.initial_management") : "Deprecated.";
+    "ca_file" Text "" now("tls.defaults.ca_file") reload : "Deprecated.";
+    "ca_path" Text "" now("tls.defaults.ca_path") reload : "Deprecated.";
+    "cert_file" Text "" now("tls.defaults.cert_file") reload : "Deprecated.";
+    "enable_acl_replication" Bool "" now("acl.enable_token_replication") : "Deprecated.";
+    "key_file" Text "" now("tls.defaults.key_file") reload : "Deprecated.";
     "non_voting_server" Bool "" flag("non-voting-server") now("read_replica")
-        : "old name of -read-replica";
-    "raft_boltdb.nofreelistsync" Bool "" now("raft_logstore.boltdb.no_freelist_sync") : "old name";
-    "start_join" List "" flag("join") now("retry_join") : "old name of -retry-join";
-    "start_join_wan" List "" flag("join-wan") now("retry_join_wan") : "old name of -retry-join-wan";
-    "tls_cipher_suites" Text "" now("tls.defaults.tls_cipher_suites") reload : "old name";
-    "tls_min_version" Text "" now("tls.defaults.tls_min_version") reload : "old name";
-    "tls_prefer_server_cipher_suites" Bool "" : "has no effect";
-    "ui" Bool "" now("ui_config.enabled") used : "old name";
-    "ui_content_path" Text "" now("ui_config.content_path") used : "old name";
-    "ui_dir" Text "" now("ui_config.dir") used : "old name";
-    "verify_incoming" Bool "" now("tls.defaults.verify_incoming") reload : "old name";
-    "verify_incoming_https" Bool "" now("tls.https.verify_incoming") reload : "old name";
-    "verify_incoming_rpc" Bool "" now("tls.internal_rpc.verify_incoming") reload : "old name";
-    "verify_outgoing" Bool "" now("tls.defaults.verify_outgoing") reload : "old name";
+        help("has no effect: deprecated name of -read-replica")
+        : "Deprecated.";
+    "raft_boltdb.nofreelistsync" Bool "" now("raft_logstore.boltdb.no_freelist_sync")
+        : "Deprecated.";
+    "start_join" List "" flag("join") now("retry_join")
+        help("deprecated name of -retry-join")
+        : "Deprecated.";
+    "start_join_wan" List "" flag("join-wan") now("retry_join_wan")
+        help("deprecated name of -retry-join-wan")
+        : "Deprecated.";
+    "tls_cipher_suites" Text "" now("tls.defaults.tls_cipher_suites") reload : "Deprecated.";
+    "tls_min_version" Text "" now("tls.defaults.tls_min_version") reload : "Deprecated.";
+    "tls_prefer_server_cipher_suites" Bool "" : "Left over from older versions of Consul.";
+    "ui" Bool "" now("ui_config.enabled") used : "Deprecated.";
+    "ui_content_path" Text "" now("ui_config.content_path") used : "Deprecated.";
+    "ui_dir" Text "" now("ui_config.dir") used : "Deprecated.";
+    "verify_incoming" Bool "" now("tls.defaults.verify_incoming") reload : "Deprecated.";
+    "verify_incoming_https" Bool "" now("tls.https.verify_incoming") reload : "Deprecated.";
+    "verify_incoming_rpc" Bool "" now("tls.internal_rpc.verify_incoming") reload : "Deprecated.";
+    "verify_outgoing" Bool "" now("tls.defaults.verify_outgoing") reload : "Deprecated.";
     "verify_server_hostname" Bool "" now("tls.internal_rpc.verify_server_hostname") reload
-        : "old name";
+        : "Deprecated.";
 };

@@ -5,6 +5,7 @@
 //! the key is accepted, and the agent warns that it has no effect. Marks are functions of [`Row`]:
 //! `flag("name")`, `dev("default under -dev")`, `reload`, `one_of("a, b")` and others. A security
 //! setting is marked with `guards`, `refused("advice")` or `idle("reason")`: see [`Guard`].
+//! The documentation becomes the key's entry in `docs/reference/configuration.md`.
 //! Invariant: keys are lower case, unique, and each default is a valid value of its row's kind.
 
 mod aliases;
@@ -81,11 +82,14 @@ mod tests {
             assert_eq!(row.key, row.key.to_lowercase());
             assert!(seen.insert(row.key), "{} twice", row.key);
             assert!(!is_block(row.key), "{} is a key and a block", row.key);
-            assert!(
-                !row.doc.is_empty() && !row.doc.ends_with('.'),
-                "{}",
-                row.key
-            );
+        }
+    }
+
+    #[test]
+    fn every_flag_has_a_phrase_for_the_help() {
+        for row in rows() {
+            assert_eq!(row.flag.is_none(), row.flag_help.is_empty(), "{}", row.key);
+            assert!(!row.flag_help.ends_with('.'), "{}", row.key);
         }
     }
 
@@ -149,32 +153,12 @@ mod tests {
     }
 
     #[test]
-    fn the_docs_list_what_a_reload_applies() {
-        let page = include_str!("../../../../../docs/user/operating.md");
-        let (_, after) = page.split_once("A reload applies changes to:\n\n").unwrap();
-        let (list, _) = after.split_once("\n\n").unwrap();
-        let names = list
-            .split('`')
-            .skip(1)
-            .step_by(2)
-            .filter(|name| *name != "limits");
-        let names = Vec::from_iter(names);
-        for row in rows().filter(|row| row.used && row.key != "acl.tokens.initial_management") {
-            let key = row.key.trim_start_matches("limits.");
-            let covers = |name: &&str| {
-                format!("{key}.").starts_with(&format!("{name}.")) || format!("{key}s") == *name
-            };
-            assert_eq!(names.iter().any(covers), row.reloadable, "{}", row.key);
-        }
-    }
-
-    #[test]
     fn the_whole_table() {
         let lines: Vec<String> = rows()
             .map(|row| {
                 let mark = |is: bool, text: &'static str| if is { text } else { "" };
                 format!(
-                    "{} {:?} {:?}{}{}{}{}{}{}: {}",
+                    "{} {:?} {:?}{}{}{}{}{}{}",
                     row.key,
                     row.kind,
                     row.default,
@@ -193,7 +177,6 @@ mod tests {
                         Guard::Refused(_) => " refused",
                         Guard::Idle(_) => " idle",
                     },
-                    row.doc
                 )
             })
             .collect();

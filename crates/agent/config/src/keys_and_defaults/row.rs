@@ -2,8 +2,8 @@
 //!
 //! The macros `keys!` and `settings!` declare rows in the form
 //! `field "key" Type "default" marks : "documentation";`, for example
-//! `json "log_json" Bool "false" flag("log-json") : "write logs as JSON";`. The field is optional.
-//! Each mark, here `flag("log-json")`, becomes a call of the method of `Row` with that name.
+//! `keep "backup.keep" Count "24" reload : "How many backups to keep.";`. The field is optional.
+//! Each mark, here `reload`, becomes a call of the method of `Row` with that name.
 
 use serde_json::{Value as Json, json};
 use tribune_api::duration;
@@ -78,6 +78,8 @@ pub struct Row {
     pub dev_default: Option<&'static str>,
     /// The flag of the `agent` command that sets this key, without its dash.
     pub flag: Option<&'static str>,
+    /// The phrase that describes the flag in `tribune help agent`. Empty if there is no flag.
+    pub flag_help: &'static str,
     /// Whether the key has an effect. An unused key is accepted, but the agent warns if it is set.
     pub used: bool,
     /// Whether a reload of the configuration applies a new value without a restart.
@@ -90,10 +92,15 @@ pub struct Row {
     pub guard: Guard,
     /// The allowed values of a string, separated by commas. Empty if any value is allowed.
     pub choices: &'static str,
+    /// The key's text in `docs/reference/configuration.md`: one to three sentences of Markdown. If
+    /// the key is ignored or refused, they give the reason. Only the test that generates the page
+    /// needs the text, so it is left out of the program.
+    #[cfg(test)]
     pub doc: &'static str,
 }
 
 impl Row {
+    #[cfg_attr(not(test), expect(unused_variables, reason = "only tests keep `doc`"))]
     pub(super) const fn new(
         key: &'static str,
         kind: KeyType,
@@ -106,12 +113,14 @@ impl Row {
             default,
             dev_default: None,
             flag: None,
+            flag_help: "",
             used: false,
             reloadable: false,
             alias_of: None,
             implies: None,
             guard: Guard::None,
             choices: "",
+            #[cfg(test)]
             doc,
         }
     }
@@ -157,6 +166,10 @@ impl Row {
             flag: Some(flag),
             ..self
         }
+    }
+
+    pub(super) const fn help(self, flag_help: &'static str) -> Row {
+        Row { flag_help, ..self }
     }
 
     /// Marks a key that has an effect although it has no struct field, because code reads it by

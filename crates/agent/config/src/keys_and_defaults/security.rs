@@ -19,168 +19,284 @@ const NO_MANAGED_SERVICE_PROVIDER: &str = "only Consul Enterprise has it, so any
 
 settings! { SecurityConfig "Access control, TLS, the mesh's certificates and peers."
     is_hardened "hardened" Bool "false" flag("hardened") guards
-        : "deny by default, and require TLS and encrypted gossip";
-    acl_enabled "acl.enabled" Bool "false" guards : "check permissions of every request";
+        help("deny requests by default, and require TLS and encrypted gossip")
+        : "Turns on access control with a default of deny, and requires encrypted gossip and \
+           verified TLS between agents. The agent refuses to start if another setting contradicts \
+           this, or would open plain HTTP to other machines. Use it in production.";
+    acl_enabled "acl.enabled" Bool "false" guards
+        : "Turns on access control, so that every request is checked against the permissions of \
+           its token. Set it on all agents, together with `acl.default_policy`.";
     acl_default_policy "acl.default_policy" Text "allow" one_of("allow, deny") guards
-        : "the policy without a matching rule: allow or deny";
+        : "Decides requests that no rule of their token covers. Use `\"deny\"` in production. Use \
+           `\"allow\"` while you hand out tokens in a running cluster.";
     acl_down_policy "acl.down_policy" Text "extend-cache" guards
         one_of("allow, deny, extend-cache, async-cache")
-        : "the policy while no server answers: allow, deny, extend-cache or async-cache";
+        : "Decides what a token may do when its cached permissions have expired and no server is \
+           reachable. `\"extend-cache\"` keeps the last known permissions, and `\"async-cache\"` \
+           also refreshes them in the background so that no request waits. `\"deny\"` refuses \
+           everything, and `\"allow\"` permits everything except managing ACLs.";
     acl_token_ttl "acl.token_ttl" Duration "30s"
-        : "how long a client agent caches a token's permissions";
-    acl_policy_ttl "acl.policy_ttl" Duration "30s" : "the same, if it is shorter";
-    acl_role_ttl "acl.role_ttl" Duration "30s" : "the same, if it is shorter";
+        : "How long a client agent caches the permissions of a token before it asks a server \
+           again. The agent uses the shortest of this value, `acl.policy_ttl` and \
+           `acl.role_ttl`.";
+    acl_policy_ttl "acl.policy_ttl" Duration "30s"
+        : "Another limit on how long a client agent caches permissions. The agent uses the \
+           shortest of this value, `acl.token_ttl` and `acl.role_ttl`.";
+    acl_role_ttl "acl.role_ttl" Duration "30s"
+        : "Another limit on how long a client agent caches permissions. The agent uses the \
+           shortest of this value, `acl.token_ttl` and `acl.policy_ttl`.";
     acl_key_list_policy "acl.enable_key_list_policy" Bool "false" guards
-        : "listing keys needs the list permission";
+        : "Requires the `list` permission to list keys or read them recursively. Without this \
+           setting, `read` is enough.";
     acl_token_replication "acl.enable_token_replication" Bool "false"
-        : "copy all tokens from the primary datacenter, and allow local ones";
+        : "Makes the servers of a secondary datacenter replicate all global tokens from the \
+           primary, and allows local tokens. Turn it on so that every token keeps working while \
+           the primary is unreachable. It needs `acl.tokens.replication`.";
     acl_token_persistence "acl.enable_token_persistence" Bool "false"
-        : "keep tokens set by the API on disk";
+        : "Saves the tokens that you set with `tribune acl set-agent-token` in `data_dir`, so that \
+           they survive a restart.";
     acl_initial_file "acl.initial_file" Path ""
-        : "server: first policies and tokens of a new cluster; deleted once they are stored";
+        : "A file with the first policies and tokens of a new cluster, which `tribune setup` \
+           writes for its servers. The first leader stores them, and each server then deletes its \
+           file.";
     "acl.tokens.initial_management" Secret "" used
-        : "token with all permissions, created by the leader";
-    "acl.tokens.agent" Secret "" used reload : "token a client agent uses to update its node";
+        : "The secret of a token with all permissions, which the leader creates in a new cluster. \
+           Set it on the servers, to a UUID, if you want to choose the secret instead of running \
+           `tribune acl bootstrap`.";
+    "acl.tokens.agent" Secret "" used reload
+        : "The token with which a client agent registers its own node and the node's checks. \
+           Create it with `-node-identity=NAME:DATACENTER`. Servers do not need one.";
     "acl.tokens.agent_recovery" Secret "" used reload
-        : "token that manages the agent while no server answers";
-    "acl.tokens.default" Secret "" used reload : "token for requests that carry none";
+        : "A secret of your choice that permits commands such as `tribune members` and `tribune \
+           reload` on this agent, even when no server is reachable. Use a different one on each \
+           machine.";
+    "acl.tokens.default" Secret "" used reload
+        : "The token for requests that carry none, and the fallback for the agent, DNS and \
+           registration tokens. Anyone who can reach the agent gets its permissions, so it is best \
+           left unset.";
     "acl.tokens.replication" Secret "" used reload
-        : "token that copies from the primary datacenter";
+        : "The token with which servers replicate data from another datacenter: ACLs and \
+           configuration entries from the primary, and the keys in `kv_replication`. Set it on the \
+           servers that receive the data.";
     "acl.tokens.config_file_service_registration" Secret "" used reload
-        : "token that registers services defined in files";
-    "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";
-    "acl.tokens.managed_service_provider" Objects "" : "only in Consul Enterprise";
+        : "The token that registers the services in the agent's configuration files, unless they \
+           have their own `service.token`. It needs `service:write` on those services.";
+    "acl.tokens.dns" Secret "" used reload
+        : "The token with which the agent answers DNS queries, and with which its load balancers \
+           find instances. Create it with `-templated-policy=builtin/dns`.";
+    "acl.tokens.managed_service_provider" Objects "" : "Only in Consul Enterprise.";
     "acl.msp_disable_bootstrap" Bool "false" refused(NO_MANAGED_SERVICE_PROVIDER)
-        : "only in Consul Enterprise";
+        : "Only Consul Enterprise has this setting, and ignoring it would let anyone bootstrap \
+           access control. Set `acl.tokens.initial_management` instead.";
 
-    "tls.defaults.ca_file" Text "" used reload guards : "CA certificate to check peers with";
+    "tls.defaults.ca_file" Text "" used reload guards
+        : "A PEM file with the CA certificates that the agent trusts when it verifies servers and \
+           clients.";
     "tls.defaults.ca_path" Text "" used reload guards
-        : "directory of CA certificates to check peers with";
-    "tls.defaults.cert_file" Text "" used reload guards : "the agent's certificate";
-    "tls.defaults.key_file" Text "" used reload guards : "private key of the agent's certificate";
+        : "A directory of PEM files with trusted CA certificates, as an alternative to \
+           `ca_file`.";
+    "tls.defaults.cert_file" Text "" used reload guards
+        : "A PEM file with the certificate that the agent presents. It needs `key_file`.";
+    "tls.defaults.key_file" Text "" used reload guards
+        : "A PEM file with the private key for `cert_file`.";
     "tls.defaults.tls_min_version" Text "TLSv1_2" used reload guards
-        : "minimum TLS version";
+        : "The oldest TLS version that the agent accepts: `\"TLSv1_2\"` or `\"TLSv1_3\"`. The \
+           names of older versions are accepted, but the agent never uses anything older than TLS \
+           1.2.";
     "tls.defaults.tls_cipher_suites" Text "" used reload guards
-        : "cipher suites, separated by commas";
+        : "The cipher suites to allow with TLS 1.2, separated by commas. The suites of TLS 1.3 are \
+           always enabled. Set it only if a security policy requires it.";
     "tls.defaults.tls_ecdh_curves" Text "" used reload guards
-        : "groups of the key exchange, separated by commas";
+        : "The groups to allow for the key exchange, separated by commas. The list must include at \
+           least one of `X25519`, `P-256` and `P-384`.";
     "tls.defaults.verify_incoming" Bool "false" used reload guards
-        : "ask clients for a certificate";
+        : "Requires every client to present a certificate from the trusted CA. This also covers \
+           HTTPS and gRPC, so use `tls.internal_rpc.verify_incoming` if only agents have \
+           certificates.";
     "tls.defaults.verify_outgoing" Bool "false" used reload guards
-        : "check certificates of servers";
+        : "Makes the agent connect to servers over TLS, and verify their certificates against the \
+           trusted CA.";
 
     "tls.internal_rpc.ca_file" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster and for checks";
+        : "A PEM file with the CA certificates to trust for connections between agents.";
     "tls.internal_rpc.ca_path" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster and for checks";
+        : "A directory of PEM files with the CA certificates to trust for connections between \
+           agents.";
     "tls.internal_rpc.cert_file" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster and for checks";
+        : "A PEM file with the certificate that the agent presents for connections between \
+           agents.";
     "tls.internal_rpc.key_file" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster and for checks";
+        : "A PEM file with the private key for `tls.internal_rpc.cert_file`.";
     "tls.internal_rpc.tls_min_version" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster";
+        : "The oldest TLS version to accept for connections between agents.";
     "tls.internal_rpc.tls_cipher_suites" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster";
+        : "The TLS 1.2 cipher suites to allow for connections between agents, separated by \
+           commas.";
     "tls.internal_rpc.tls_ecdh_curves" Text "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster";
+        : "The key exchange groups to allow for connections between agents, separated by commas.";
     "tls.internal_rpc.verify_incoming" Bool "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster";
+        : "Makes a server accept only agents that present a certificate from the trusted CA.";
     "tls.internal_rpc.verify_outgoing" Bool "" used reload guards
-        : "as in tls.defaults, for traffic within the cluster";
+        : "Makes the agent connect to servers over TLS, and verify their certificates against the \
+           trusted CA.";
     "tls.internal_rpc.verify_server_hostname" Bool "false" used reload guards
-        : "a server's certificate must name it as a server of the datacenter";
+        : "Accepts a server only if its certificate has a server's name, such as \
+           `server.dc1.consul`. Turn it on so that a client agent's certificate cannot be used to \
+           pose as a server. It implies `verify_outgoing`.";
 
-    "tls.https.ca_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.ca_path" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.cert_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.key_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.tls_min_version" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.tls_cipher_suites" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.tls_ecdh_curves" Text "" used reload guards : "as in tls.defaults, for HTTPS";
-    "tls.https.verify_incoming" Bool "" used reload guards : "as in tls.defaults, for HTTPS";
+    "tls.https.ca_file" Text "" used reload guards
+        : "A PEM file with the CA certificates to trust for HTTPS.";
+    "tls.https.ca_path" Text "" used reload guards
+        : "A directory of PEM files with the CA certificates to trust for HTTPS.";
+    "tls.https.cert_file" Text "" used reload guards
+        : "A PEM file with the certificate that the agent presents for HTTPS. Set it to give \
+           browsers a certificate from a public CA.";
+    "tls.https.key_file" Text "" used reload guards
+        : "A PEM file with the private key for `tls.https.cert_file`.";
+    "tls.https.tls_min_version" Text "" used reload guards
+        : "The oldest TLS version to accept for HTTPS.";
+    "tls.https.tls_cipher_suites" Text "" used reload guards
+        : "The TLS 1.2 cipher suites to allow for HTTPS, separated by commas.";
+    "tls.https.tls_ecdh_curves" Text "" used reload guards
+        : "The key exchange groups to allow for HTTPS, separated by commas.";
+    "tls.https.verify_incoming" Bool "" used reload guards
+        : "Requires HTTPS clients, including browsers and the `tribune` command, to present a \
+           certificate from the trusted CA.";
     "tls.https.verify_outgoing" Bool "" reload idle("it only listens")
-        : "as in tls.defaults, for HTTPS";
+        : "The HTTPS port makes no outgoing connections.";
 
-    "tls.grpc.ca_file" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.ca_path" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.cert_file" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.key_file" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.tls_min_version" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.tls_cipher_suites" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.tls_ecdh_curves" Text "" used reload guards : "as in tls.defaults, for gRPC";
-    "tls.grpc.verify_incoming" Bool "" used reload guards : "as in tls.defaults, for gRPC";
+    "tls.grpc.ca_file" Text "" used reload guards
+        : "A PEM file with the CA certificates to trust for gRPC.";
+    "tls.grpc.ca_path" Text "" used reload guards
+        : "A directory of PEM files with the CA certificates to trust for gRPC.";
+    "tls.grpc.cert_file" Text "" used reload guards
+        : "A PEM file with the certificate that the agent presents for gRPC.";
+    "tls.grpc.key_file" Text "" used reload guards
+        : "A PEM file with the private key for `tls.grpc.cert_file`.";
+    "tls.grpc.tls_min_version" Text "" used reload guards
+        : "The oldest TLS version to accept for gRPC.";
+    "tls.grpc.tls_cipher_suites" Text "" used reload guards
+        : "The TLS 1.2 cipher suites to allow for gRPC, separated by commas.";
+    "tls.grpc.tls_ecdh_curves" Text "" used reload guards
+        : "The key exchange groups to allow for gRPC, separated by commas.";
+    "tls.grpc.verify_incoming" Bool "" used reload guards
+        : "Requires gRPC clients to present a certificate from the trusted CA. If you set neither \
+           this key nor the address or port for gRPC over TLS, the requirement of \
+           `tls.https.verify_incoming` applies too.";
     "tls.grpc.use_auto_cert" Bool "false" used reload guards
-        : "serve gRPC with the certificate of auto_encrypt or auto_config";
+        : "Serves gRPC over TLS with the certificate from `auto_encrypt.tls`, if no certificate \
+           file is configured.";
 
     "server_name" Text "" used guards
-        : "default server name of checks, with enable_agent_tls_for_checks";
-    "enable_agent_tls_for_checks" Bool "false" used guards : "checks use the agent's certificate";
+        : "The name that health checks expect in a certificate, unless they set \
+           `check.tls_server_name`. It applies only with `enable_agent_tls_for_checks`.";
+    "enable_agent_tls_for_checks" Bool "false" used guards
+        : "Makes health checks use the CA and the certificate of `tls.internal_rpc` instead of the \
+           system's CAs. Turn it on if your services require a client certificate, or have \
+           certificates from that CA.";
     gets_certificate "auto_encrypt.tls" Bool "false" guards
-        : "client: get certificates from the servers";
+        : "Makes a client agent get its certificate from the servers, and renew it automatically. \
+           The agent still needs `tls.defaults.ca_file` to verify the servers.";
     signs_certificates "auto_encrypt.allow_tls" Bool "false" guards
-        : "server: give clients certificates";
+        : "Makes a server sign certificates for client agents that have `auto_encrypt.tls`. The \
+           server needs a certificate of its own.";
     certificate_names "auto_encrypt.dns_san" List ""
-        : "additional DNS names of the client's certificate";
+        : "Additional DNS names for the client agent's certificate. Set them if other machines \
+           call the agent's HTTPS port by name. A name cannot contain a wildcard or the label \
+           \"server\".";
     certificate_addresses "auto_encrypt.ip_san" List ""
-        : "additional addresses of the client's certificate";
-    "auto_encrypt.token" Secret "" used : "client: token that gets the certificate for a new node";
+        : "Additional IP addresses for the client agent's certificate. Set them if other machines \
+           call the agent's HTTPS port by address.";
+    "auto_encrypt.token" Secret "" used
+        : "A token with which a new client agent gets its certificate, as an alternative to \
+           `acl.tokens.agent`. It must have the policy `tribune-new-node`, like the one that \
+           `tribune setup` creates.";
 
-    "audit.enabled" Bool "false" used guards : "log requests that change or refuse something";
-    "audit.reads" Bool "false" used guards : "log all reads too";
-    "audit.sink" Objects "" used : "the files of the audit log, by name";
-    "audit.rpc_enabled" Bool "false" : "log requests between agents too";
+    "audit.enabled" Bool "false" used guards
+        : "Writes an [audit log](../user/security/audit.md) of requests that change something, \
+           return secrets or are refused. Without an `audit.sink`, the log is `audit/audit.json` \
+           in `data_dir`.";
+    "audit.reads" Bool "false" used guards
+        : "Records ordinary reads in the audit log too. Expect the log to grow much faster.";
+    "audit.sink" Objects "" used
+        : "A file that receives the audit log, written as `sink \"NAME\" { ... }`. Repeat the \
+           block to write several files.";
+    "audit.rpc_enabled" Bool "false" : "The audit log does not record requests between agents.";
 
     "auto_config.enabled" Bool "false" refused(NO_AUTO_CONFIG)
-        : "client: get the configuration from the servers";
-    "auto_config.intro_token" Secret "" : "token the client introduces itself with";
+        : "Tribune has no `auto_config`, so a client agent would start without its keys and \
+           certificates. Use `tribune setup` and `auto_encrypt` instead.";
+    "auto_config.intro_token" Secret "" : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.intro_token_file" Text ""
-        : "file that holds the token the client introduces itself with";
-    "auto_config.server_addresses" List "" : "servers to get the configuration from";
-    "auto_config.dns_sans" List "" : "additional DNS names of the client's certificate";
-    "auto_config.ip_sans" List "" : "additional addresses of the client's certificate";
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.server_addresses" List ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.dns_sans" List "" : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.ip_sans" List "" : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.enabled" Bool "false" refused(NO_AUTO_CONFIG)
-        : "server: give clients their configuration";
+        : "Tribune's servers do not hand out configuration to client agents. Use `tribune setup` \
+           and `auto_encrypt` instead.";
     "auto_config.authorization.static.allow_reuse" Bool "false"
-        : "allow an intro token to be reused";
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.oidc_discovery_url" Text ""
-        : "OIDC discovery URL for verifying intro tokens";
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.oidc_discovery_ca_cert" Text ""
-        : "CA certificate of oidc_discovery_url";
-    "auto_config.authorization.static.jwks_url" Text "" : "JWKS URL for verifying intro tokens";
-    "auto_config.authorization.static.jwks_ca_cert" Text "" : "CA certificate of jwks_url";
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.jwks_url" Text ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.jwks_ca_cert" Text ""
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.jwt_validation_pub_keys" List ""
-        : "public keys for verifying intro tokens";
-    "auto_config.authorization.static.jwt_supported_algs" List "" : "signatures that are accepted";
-    "auto_config.authorization.static.bound_audiences" List "" : "audiences that are accepted";
-    "auto_config.authorization.static.bound_issuer" Text "" : "issuer that is accepted";
-    "auto_config.authorization.static.claim_assertions" List "" : "conditions for the claims";
-    "auto_config.authorization.static.claim_mappings" Map "" : "names of claims with one value";
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.jwt_supported_algs" List ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.bound_audiences" List ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.bound_issuer" Text ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.claim_assertions" List ""
+        : "Settings of `auto_config`, which Tribune does not have.";
+    "auto_config.authorization.static.claim_mappings" Map ""
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.list_claim_mappings" Map ""
-        : "names of claims with several values";
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.expiration_leeway" Duration "0s"
-        : "tolerance at the end of validity";
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.not_before_leeway" Duration "0s"
-        : "tolerance at the start of validity";
+        : "Settings of `auto_config`, which Tribune does not have.";
     "auto_config.authorization.static.clock_skew_leeway" Duration "0s"
-        : "tolerance for clock skew";
+        : "Settings of `auto_config`, which Tribune does not have.";
 
-    connect_enabled "connect.enabled" Bool "true" : "certificates and intentions of the mesh";
+    connect_enabled "connect.enabled" Bool "true"
+        : "Turns on the service mesh, with its certificate authority and its intentions. Turn it \
+           off on the servers if you do not want the cluster to issue certificates to services.";
     runs_sidecars "connect.run_sidecars" Bool "false"
-        : "the agent runs the sidecar proxies of its services";
+        : "Makes the agent run the sidecar proxies of its services itself, so that you do not have \
+           to start `tribune connect proxy` for each one.";
     "connect.ca_provider" Text "consul" one_of("consul, vault, aws-pca")
-        : "who signs certificates: consul, vault or aws-pca";
-    "connect.ca_config" Object "" used : "settings of the CA";
+        : "The mesh always uses the built-in CA.";
+    "connect.ca_config" Object "" used
+        : "The settings of the built-in certificate authority. Set them on the servers. Keys other \
+           than the following three cause a warning and have no effect.";
     "connect.enable_mesh_gateway_wan_federation" Bool "false"
-        : "reach other datacenters through mesh gateways";
-    "connect.enable_serverless_plugin" Bool "false" : "proxies may call functions";
-    "peering.enabled" Bool "true" : "peering with other clusters";
+        : "Mesh gateways, cluster peering and serverless functions are not supported.";
+    "connect.enable_serverless_plugin" Bool "false"
+        : "Mesh gateways, cluster peering and serverless functions are not supported.";
+    "peering.enabled" Bool "true"
+        : "Mesh gateways, cluster peering and serverless functions are not supported.";
     "peering.test_allow_peer_registrations" Bool "false"
-        : "for tests: accept registrations of peers";
+        : "Mesh gateways, cluster peering and serverless functions are not supported.";
     default_intention_policy "default_intention_policy" Text "" one_of("allow, deny") guards
-        : "the policy without a matching intention: allow or deny";
+        : "Decides calls in the mesh that no intention matches. Set it on the servers; a client \
+           agent can only make it stricter.";
     has_central_service_config "enable_central_service_config" Bool "true"
-        : "services take defaults from configuration entries";
+        : "Merges the `proxy-defaults` and `service-defaults` configuration entries into the \
+           proxies that are registered with this agent. Turn it off only if each registration \
+           should stand on its own.";
     "config_entries.bootstrap" Objects "" used reload
-        : "configuration entries that a new leader writes if they are missing";
-    "xds.update_max_per_second" Float "250" reload : "updates to proxies per second";
+        : "Configuration entries, such as `proxy-defaults`, that the leader creates if they do not \
+           exist. Set it on the servers. Existing entries are not updated, so use `tribune config \
+           write` for later changes.";
+    "xds.update_max_per_second" Float "250" reload
+        : "Tuning for the way that Consul's servers configure proxies.";
 }

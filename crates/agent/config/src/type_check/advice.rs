@@ -182,7 +182,7 @@ const SYNONYMS: &[(&str, &str)] = &[
 ];
 
 /// Keys that only Consul versions before 1.4 accepted, each with advice on what to do instead.
-const REMOVED_KEYS: &[(&str, &str)] = &[
+pub const REMOVED_KEYS: &[(&str, &str)] = &[
     ("addresses.rpc", "remove it"),
     (
         "advertise_addrs",
