@@ -12,6 +12,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Shows the version",
     help: "
 Shows this program's version and the release of Consul it is compatible with.
+
+    $ {program} version
 ",
     flags: &[FORMAT_FLAG],
     word_rule: WordRule::TOLERATED,

@@ -16,20 +16,27 @@ pub const COMMAND: Command = Command {
     name: "acl apply",
     synopsis: "Creates or updates access control from a file",
     help: "
-Applies a JSON object with the lists Policies, Roles, Tokens and AuthMethods,
-whose entries have the form of the HTTP API. Tokens are matched by AccessorID,
-and the others by Name. Entries that you leave out are not deleted.
+Creates or updates policies, roles, tokens and auth methods from one JSON
+object. The object has the lists Policies, Roles, Tokens and AuthMethods,
+whose entries look like those of the HTTP API. Tokens are matched by
+AccessorID, and everything else by Name. Entries that you leave out are not
+deleted.
 
     $ {program} acl apply -config=@acl.json
 
-An auth method may have a list BindingRules, which replaces all its rules.
-SecretID, Config.CACert and Config.ServiceAccountJWT may be @FILE.
+An auth method may have a list named BindingRules, which replaces all its
+rules. To read SecretID, Config.CACert or Config.ServiceAccountJWT from a
+file, give @FILE as the value.
 ",
     flags: &[
-        Flag::text("config", "The JSON: a string, @FILE, or - for stdin."),
+        Flag::text(
+            "config",
+            "The JSON object to apply: a string, @FILE, or - for standard input.",
+        ),
         Flag::text(
             "wait",
-            "How long to wait for a leader with access control, such as 5m.",
+            "How long to wait for the cluster to have a leader and access control, such as 5m. By \
+             default, the command does not wait.",
         ),
     ],
     run: Run::Flags(run),

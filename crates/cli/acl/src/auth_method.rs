@@ -18,11 +18,18 @@ macro_rules! with_settings {
             NAME,
             DESCRIPTION,
             Flag::text("display-name", "The name to show in the UI."),
-            Flag::text("max-token-ttl", "How long its tokens last, such as 8h."),
-            Flag::text("token-locality", "Whether its tokens are local or global."),
+            Flag::text(
+                "max-token-ttl",
+                "How long the tokens from this auth method last, such as 8h.",
+            ),
+            Flag::text(
+                "token-locality",
+                "Where the tokens from this auth method are valid: local (the default) for this \
+                 datacenter, or global for all.",
+            ),
             Flag::text(
                 "token-name-format",
-                "The name of its tokens, with variables.",
+                "A pattern for the names of the tokens from this auth method.",
             ),
             Flag::text(
                 "config",
@@ -47,8 +54,11 @@ pub const COMMAND: Command = Command {
     name: "acl auth-method",
     synopsis: "Manages auth methods",
     help: "
-An auth method lets programs and people exchange a credential from another
-system for a token.
+Manages auth methods. An auth method lets applications and people exchange a
+credential from another system, such as a JWT, for a token.
+
+    $ {program} acl auth-method create -name=ci -type=jwt -config=@ci.json
+    $ {program} acl auth-method list
 ",
     ..Command::PARENT
 };
@@ -61,7 +71,10 @@ Creates an auth method, and prints it.
 
     $ {program} acl auth-method create -name=ci -type=jwt -config=@ci.json
 ",
-    flags: with_settings![Flag::text("type", "jwt, kubernetes or oidc.")],
+    flags: with_settings![Flag::text(
+        "type",
+        "The type of the auth method: jwt, kubernetes or oidc.",
+    )],
     run: Run::Flags(create),
     ..Command::FOR_SERVERS
 };
@@ -70,7 +83,10 @@ pub const DELETE: Command = Command {
     name: "acl auth-method delete",
     synopsis: "Deletes an auth method",
     help: "
-Deletes an auth method, with its binding rules and tokens.
+Deletes an auth method, together with its binding rules and the tokens that it
+has issued.
+
+    $ {program} acl auth-method delete -name=ci
 ",
     flags: &[NAME],
     run: Run::Flags(|console, flags| Noun::AuthMethod.delete(console, flags)),
@@ -80,6 +96,11 @@ Deletes an auth method, with its binding rules and tokens.
 pub const LIST: Command = Command {
     name: "acl auth-method list",
     synopsis: "Lists the auth methods",
+    help: "
+Lists the auth methods with their names and types.
+
+    $ {program} acl auth-method list
+",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::AuthMethod.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -88,6 +109,11 @@ pub const LIST: Command = Command {
 pub const READ: Command = Command {
     name: "acl auth-method read",
     synopsis: "Shows an auth method",
+    help: "
+Shows an auth method with its configuration.
+
+    $ {program} acl auth-method read -name=ci
+",
     flags: &[NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::AuthMethod.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -98,6 +124,8 @@ pub const UPDATE: Command = Command {
     synopsis: "Changes an auth method",
     help: "
 Changes an auth method. Fields that you omit are left unchanged.
+
+    $ {program} acl auth-method update -name=ci -max-token-ttl=1h
 ",
     flags: with_settings![NO_MERGE],
     run: Run::Flags(update),

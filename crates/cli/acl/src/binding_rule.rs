@@ -11,24 +11,32 @@ use super::{DESCRIPTION, ID, NO_MERGE};
 const METHOD: Flag = Flag::text("method", "The name of the auth method.");
 const SELECTOR: Flag = Flag::text(
     "selector",
-    "A filter on the claims of a login. Without one, every login matches.",
+    "A filter expression on the claims of a login. By default, the rule applies to every login.",
 );
 const TYPE: Flag = Flag::text(
     "bind-type",
-    "service (the default), node, role, policy or templated-policy.",
+    "What the rule grants: service (the default) or node for an identity, or role, policy or \
+     templated-policy.",
 );
 const BIND_NAME: Flag = Flag::text(
     "bind-name",
-    "The name to bind to; may contain variables for claims.",
+    "The name of the service, node, role or policy to grant. It may contain a claim, such as \
+     ${value.name}.",
 );
-const VARIABLES: Flag = Flag::list("bind-vars", "For a templated policy: name=VALUE.");
+const VARIABLES: Flag = Flag::list(
+    "bind-vars",
+    "A variable for -bind-type=templated-policy, as name=VALUE.",
+);
 
 pub const COMMAND: Command = Command {
     name: "acl binding-rule",
     synopsis: "Manages binding rules",
     help: "
-A binding rule grants permissions to clients that log in with an auth method
-and match its selector.
+Manages binding rules. A binding rule grants permissions to clients that log
+in with an auth method and match the rule's selector.
+
+    $ {program} acl binding-rule create -method=ci -bind-name=web
+    $ {program} acl binding-rule list -method=ci
 ",
     ..Command::PARENT
 };
@@ -58,6 +66,11 @@ Creates a binding rule, and prints it.
 pub const DELETE: Command = Command {
     name: "acl binding-rule delete",
     synopsis: "Deletes a binding rule",
+    help: "
+Deletes a binding rule. To find its ID, run `{program} acl binding-rule list`.
+
+    $ {program} acl binding-rule delete -id=\"$RULE_ID\"
+",
     flags: &[ID],
     run: Run::Flags(|console, flags| Noun::BindingRule.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -66,6 +79,11 @@ pub const DELETE: Command = Command {
 pub const LIST: Command = Command {
     name: "acl binding-rule list",
     synopsis: "Lists the binding rules",
+    help: "
+Lists all binding rules, or those of one auth method.
+
+    $ {program} acl binding-rule list -method=ci
+",
     flags: &[METHOD, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::BindingRule.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -74,6 +92,11 @@ pub const LIST: Command = Command {
 pub const READ: Command = Command {
     name: "acl binding-rule read",
     synopsis: "Shows a binding rule",
+    help: "
+Shows a binding rule with its selector and what it grants.
+
+    $ {program} acl binding-rule read -id=\"$RULE_ID\"
+",
     flags: &[ID, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::BindingRule.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -84,6 +107,8 @@ pub const UPDATE: Command = Command {
     synopsis: "Changes a binding rule",
     help: "
 Changes a binding rule. Fields that you omit are left unchanged.
+
+    $ {program} acl binding-rule update -id=\"$RULE_ID\" -bind-name=api
 ",
     flags: &[
         ID,

@@ -17,11 +17,28 @@ macro_rules! with_grants {
         &[
             $($flag,)*
             Flag::text("description", "A human-readable description."),
-            Flag::list("policy-id", "A policy, by its id. May be repeated."),
-            Flag::list("policy-name", "A policy, by its name."),
-            Flag::list("service-identity", "The permissions of a service: NAME or NAME:DC1,DC2."),
-            Flag::list("node-identity", "The permissions of a node's agent: NAME:DATACENTER."),
-            Flag::list("var", "The variable of the templated policy: name:VALUE."),
+            Flag::list(
+                "policy-id",
+                "Grant the policy with this ID; may be repeated.",
+            ),
+            Flag::list(
+                "policy-name",
+                "Grant the policy with this name; may be repeated.",
+            ),
+            Flag::list(
+                "service-identity",
+                "Grant the permissions that a service needs, as NAME or NAME:DC1,DC2; may be \
+                 repeated.",
+            ),
+            Flag::list(
+                "node-identity",
+                "Grant the permissions that a node's agent needs, as NAME:DATACENTER; may be \
+                 repeated.",
+            ),
+            Flag::list(
+                "var",
+                "A variable for the templated policy, as name:VALUE.",
+            ),
             FORMAT_FLAG,
             META,
         ]
@@ -29,25 +46,29 @@ macro_rules! with_grants {
 }
 pub(super) use with_grants;
 
-pub(super) const TEMPLATE: Flag =
-    Flag::text("templated-policy", "A templated policy, by its name.");
+pub(super) const TEMPLATE: Flag = Flag::text(
+    "templated-policy",
+    "Grant the templated policy with this name, such as builtin/dns.",
+);
 pub(super) const TEMPLATE_FILE: Flag = Flag::text(
     "templated-policy-file",
-    "A file with templated policies, in HCL or JSON.",
+    "Grant the templated policies in this HCL or JSON file.",
 );
-pub(super) const APPEND_TEMPLATE: Flag =
-    Flag::text("append-templated-policy", "Adds a templated policy.");
+pub(super) const APPEND_TEMPLATE: Flag = Flag::text(
+    "append-templated-policy",
+    "Add the templated policy with this name.",
+);
 pub(super) const APPEND_TEMPLATE_FILE: Flag = Flag::text(
     "append-templated-policy-file",
-    "Adds the templated policies in a file.",
+    "Add the templated policies in this file.",
 );
 pub(super) const REPLACE_TEMPLATE: Flag = Flag::text(
     "replace-templated-policy",
-    "Replaces all templated policies with this one.",
+    "Replace all templated policies with this one.",
 );
 pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
     "replace-templated-policy-file",
-    "Replaces all templated policies with the ones in a file.",
+    "Replace all templated policies with those in this file.",
 );
 
 // The prefixes that the name of a grant's flag may have.

@@ -13,7 +13,7 @@ use super::show;
 
 const ACCESSOR: Flag = Flag::text(
     "accessor-id",
-    "The accessor of the token, a prefix of it, or \"anonymous\".",
+    "The accessor ID of the token, a unique prefix of that ID, or \"anonymous\".",
 );
 const RECURSE: Flag = Flag::bool(
     "recurse",
@@ -27,9 +27,12 @@ pub const EXPLAIN: Command = Command {
     synopsis: "Says whether a token has a permission, and why",
     arguments: "[options] RESOURCE ACCESS [NAME]",
     help: "
-Says whether a token has a permission, and by which rule. Without -accessor-id
-it checks your own token. Exits 2 if the permission is missing. RESOURCE is
-kv, service, node or another kind of rule; ACCESS is read, list or write.
+Shows whether a token has a permission, and which rule decides that. Without
+-accessor-id, the command checks your own token. It exits with 2 if the
+permission is missing.
+
+RESOURCE is kv, service, node or another kind of rule. ACCESS is read, list or
+write. NAME is the key, service or node to check.
 
     $ {program} acl explain kv write app/x
 ",
@@ -56,11 +59,13 @@ pub const SUGGEST: Command = Command {
     name: "acl suggest",
     synopsis: "Prints the narrowest policy for what a token did",
     help: "
-Prints the narrowest policy for what a token did since counting began.
-Without -accessor-id, -token takes the accessor, and your own token comes
-from -token-file or the environment.
+Prints the narrowest policy that allows everything a token has been seen to
+do. Use it to replace a policy that grants too much.
 
-    $ {program} acl suggest -token ACCESSOR > app.hcl
+    $ {program} acl suggest -accessor-id=\"$ACCESSOR_ID\" > app.hcl
+
+If you leave out -accessor-id, the command takes the accessor ID from -token.
+Your own token must then come from -token-file or the environment.
 ",
     flags: &[ACCESSOR, FORMAT_FLAG],
     run: Run::Flags(suggest),
@@ -71,9 +76,11 @@ pub const REPORT: Command = Command {
     name: "acl report",
     synopsis: "Shows who still sends requests without a token",
     help: "
-Shows who uses which permissions without a token, and the agents that lack
-tokens or are too old to send them. Read it before you set the default
-policy to deny.
+Shows who sends requests without a token, and which permissions those requests
+use. It also lists the agents that lack tokens or are too old to send them.
+Read this report before you set the default policy to deny.
+
+    $ {program} acl report
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(report),

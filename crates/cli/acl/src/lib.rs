@@ -27,7 +27,10 @@ use self::requests::{Noun, Requests};
 
 // Flags that several subcommands share.
 const ID: Flag = Flag::text("id", "The ID, or a unique prefix of it.");
-const NAME: Flag = Flag::text("name", "The name of the object.");
+const NAME: Flag = Flag::text(
+    "name",
+    "The name of the policy, role, token or auth method.",
+);
 const DESCRIPTION: Flag = Flag::text("description", "A human-readable description.");
 const NO_MERGE: Flag = Flag::bool("no-merge", "Clear the fields that you do not specify.");
 
@@ -35,8 +38,8 @@ pub const COMMAND: Command = Command {
     name: "acl",
     synopsis: "Manages access control: tokens, policies and roles",
     help: "
-Manages tokens, their policies and the ways to log in. The agent needs
-acl.enabled = true.
+Manages tokens, policies, roles and auth methods. These commands need access
+control, so set `acl.enabled = true` in the configuration first.
 
     $ {program} acl bootstrap
     $ {program} acl policy create -name=app -rules=@app.hcl
@@ -50,8 +53,13 @@ pub const BOOTSTRAP: Command = Command {
     synopsis: "Creates the first management token",
     arguments: "[options] [FILE]",
     help: "
-Creates the first token with all permissions. This works once. FILE, or - for
-stdin, may contain its secret: a UUID.
+Creates the first management token, which has all permissions, and prints it.
+This works only once, so keep the token safe.
+
+    $ {program} acl bootstrap
+
+To choose the secret yourself, put a UUID in FILE, or pass - to read it from
+standard input.
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(bootstrap),
@@ -60,12 +68,16 @@ stdin, may contain its secret: a UUID.
 
 pub const SET_AGENT_TOKEN: Command = Command {
     name: "acl set-agent-token",
-    synopsis: "Gives an agent one of its own tokens",
+    synopsis: "Sets a token that the agent itself uses",
     arguments: "[options] TYPE TOKEN",
     help: "
-Gives an agent one of its own tokens. TYPE is default, agent, dns,
-config_file_service_registration, recovery or replication. TOKEN is the
-secret, @FILE, or - for stdin. It survives a restart only with
+Sets one of the tokens that the agent itself uses. TYPE is default, agent,
+dns, config_file_service_registration, recovery or replication. TOKEN is the
+token's secret, @FILE, or - for standard input.
+
+    $ {program} acl set-agent-token agent @agent.token
+
+The agent forgets the token when it restarts, unless you have set
 acl.enable_token_persistence.
 ",
     run: Run::Flags(set_agent_token),

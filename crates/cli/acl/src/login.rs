@@ -17,8 +17,8 @@ pub const LOGIN: Command = Command {
     name: "login",
     synopsis: "Exchanges a credential for a token",
     help: "
-Logs in with an auth method, and writes the new token to a file that only
-you can read. A program presents a JWT; a person logs in with a browser.
+Logs in with an auth method, and writes the new token to a file that only you
+can read. An application logs in with a JWT, and a person with a browser.
 
     $ {program} login -method=ci -bearer-token-file=jwt -token-sink-file=token
     $ {program} login -method=sso -type=oidc -token-sink-file=token
@@ -29,11 +29,14 @@ you can read. A program presents a JWT; a person logs in with a browser.
             "type",
             "The type of the auth method: jwt, kubernetes or oidc.",
         ),
-        Flag::text("bearer-token-file", "The file with the JWT."),
-        Flag::text("token-sink-file", "The file for the new token."),
+        Flag::text(
+            "bearer-token-file",
+            "The file that contains the JWT to log in with.",
+        ),
+        Flag::text("token-sink-file", "The file to write the new token to."),
         Flag::map(
             "meta",
-            "KEY=VALUE for the description of the token. May be repeated.",
+            "Metadata to add to the description of the new token; may be repeated.",
         ),
         Flag::text(
             "oidc-callback-listen-addr",
@@ -48,7 +51,8 @@ pub const LOGOUT: Command = Command {
     name: "logout",
     synopsis: "Deletes a token created by a login",
     help: "
-Deletes the token of this request, if it was created by a login.
+Deletes the token that you pass to the command. This works only for a token
+that was created by `{program} login`.
 
     $ {program} logout -token-file=token
 ",

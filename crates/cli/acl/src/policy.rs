@@ -17,14 +17,19 @@ const RULES: Flag = Flag::text(
 );
 const DATACENTER: Flag = Flag::list(
     "valid-datacenter",
-    "A datacenter in which it applies. Without one, it applies in all.",
+    "Limit the policy to this datacenter; may be repeated. By default, the policy applies in all \
+     datacenters.",
 );
 
 pub const COMMAND: Command = Command {
     name: "acl policy",
     synopsis: "Manages policies",
     help: "
-A policy is a set of rules under a name. Tokens and roles link to it.
+Manages policies. A policy is a named set of rules, which you grant to tokens
+and roles.
+
+    $ {program} acl policy create -name=app -rules=@app.hcl
+    $ {program} acl policy list
 ",
     ..Command::PARENT
 };
@@ -45,6 +50,11 @@ Creates a policy, and prints it.
 pub const DELETE: Command = Command {
     name: "acl policy delete",
     synopsis: "Deletes a policy",
+    help: "
+Deletes a policy. Tokens and roles lose the permissions that it granted.
+
+    $ {program} acl policy delete -name=app
+",
     flags: &[ID, NAME],
     run: Run::Flags(|console, flags| Noun::Policy.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -53,6 +63,11 @@ pub const DELETE: Command = Command {
 pub const LIST: Command = Command {
     name: "acl policy list",
     synopsis: "Lists the policies",
+    help: "
+Lists the policies, without their rules.
+
+    $ {program} acl policy list
+",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Policy.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -61,6 +76,11 @@ pub const LIST: Command = Command {
 pub const READ: Command = Command {
     name: "acl policy read",
     synopsis: "Shows a policy",
+    help: "
+Shows a policy with its rules. Select the policy with -name or -id.
+
+    $ {program} acl policy read -name=app
+",
     flags: &[ID, NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Policy.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -71,6 +91,8 @@ pub const UPDATE: Command = Command {
     synopsis: "Changes a policy",
     help: "
 Changes a policy. Fields that you omit are left unchanged.
+
+    $ {program} acl policy update -name=app -rules=@app.hcl
 ",
     flags: &[
         ID,

@@ -13,8 +13,11 @@ pub const COMMAND: Command = Command {
     name: "acl role",
     synopsis: "Manages roles",
     help: "
-A role is a set of policies and identities under a name. A change to it
-applies to all its tokens.
+Manages roles. A role is a named set of policies and identities. When you
+change a role, the change applies to every token that has the role.
+
+    $ {program} acl role create -name=ops -policy-name=app
+    $ {program} acl token create -role-name=ops
 ",
     ..Command::PARENT
 };
@@ -35,6 +38,11 @@ Creates a role, and prints it.
 pub const DELETE: Command = Command {
     name: "acl role delete",
     synopsis: "Deletes a role",
+    help: "
+Deletes a role. Tokens lose the permissions that it granted.
+
+    $ {program} acl role delete -name=ops
+",
     flags: &[ID, NAME],
     run: Run::Flags(|console, flags| Noun::Role.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -43,6 +51,11 @@ pub const DELETE: Command = Command {
 pub const LIST: Command = Command {
     name: "acl role list",
     synopsis: "Lists the roles",
+    help: "
+Lists the roles with their policies and identities.
+
+    $ {program} acl role list
+",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Role.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -51,6 +64,12 @@ pub const LIST: Command = Command {
 pub const READ: Command = Command {
     name: "acl role read",
     synopsis: "Shows a role",
+    help: "
+Shows a role with its policies and identities. Select the role with -name or
+-id.
+
+    $ {program} acl role read -name=ops
+",
     flags: &[ID, NAME, FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Role.read(console, flags)),
     ..Command::FOR_SERVERS
@@ -60,8 +79,10 @@ pub const UPDATE: Command = Command {
     name: "acl role update",
     synopsis: "Changes a role",
     help: "
-Changes a role. Fields that you omit are left unchanged. Policies and
-identities are added.
+Changes a role. Fields that you omit are left unchanged. The policies and
+identities that you name are added to those that the role already has.
+
+    $ {program} acl role update -id=\"$ROLE_ID\" -service-identity=web
 ",
     flags: with_grants![
         ID,

@@ -17,7 +17,7 @@ use tribune_cli_base::{Console, Failure, Flag, Parsed, output};
 
 use super::requests::{Noun, items, text};
 
-pub(super) const META: Flag = Flag::bool("meta", "Also show the hash and the indexes.");
+pub(super) const META: Flag = Flag::bool("meta", "Also show the hash and the Raft indexes.");
 
 /// The heading and the JSON field of each list of grants that a token or role can have.
 const GRANTS: [(&str, &str); 5] = [

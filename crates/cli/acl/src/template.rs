@@ -10,7 +10,11 @@ pub const COMMAND: Command = Command {
     name: "acl templated-policy",
     synopsis: "Shows the templated policies",
     help: "
-A templated policy provides the rules for a common job, such as DNS.
+Shows the templated policies. A templated policy is a built-in set of rules
+for a common job, such as answering DNS queries.
+
+    $ {program} acl templated-policy list
+    $ {program} acl token create -templated-policy=builtin/dns
 ",
     ..Command::PARENT
 };
@@ -20,6 +24,8 @@ pub const LIST: Command = Command {
     synopsis: "Lists the templated policies",
     help: "
 Lists the names of the templated policies.
+
+    $ {program} acl templated-policy list
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(list),
@@ -28,13 +34,16 @@ Lists the names of the templated policies.
 
 pub const PREVIEW: Command = Command {
     name: "acl templated-policy preview",
-    synopsis: "Shows the policy for a name",
+    synopsis: "Shows the rules that a template generates",
     help: "
-Shows the rules that a templated policy generates for a name.
+Shows the rules that a templated policy generates from its variables.
+
+    $ {program} acl templated-policy preview -name=builtin/service \\
+        -var=name:web
 ",
     flags: &[
         NAME,
-        Flag::list("var", "Its variable: name:VALUE."),
+        Flag::list("var", "A variable for the templated policy, as name:VALUE."),
         Flag::text("file", "A file with the templated policy, in HCL or JSON."),
         FORMAT_FLAG,
     ],
@@ -47,6 +56,8 @@ pub const READ: Command = Command {
     synopsis: "Shows a templated policy",
     help: "
 Shows a templated policy with its rules.
+
+    $ {program} acl templated-policy read -name=builtin/service
 ",
     flags: &[
         NAME,

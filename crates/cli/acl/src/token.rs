@@ -14,18 +14,24 @@ use super::{DESCRIPTION, NAME};
 
 const ACCESSOR: Flag = Flag::text(
     "accessor-id",
-    "The accessor of the token, a prefix of it, or \"anonymous\".",
+    "The accessor ID of the token, a unique prefix of that ID, or \"anonymous\".",
 );
 const OLD_ID: Flag = Flag::text("id", "The old name of -accessor-id.");
-const ROLE_ID: Flag = Flag::list("role-id", "A role, by its id.");
-const ROLE_NAME: Flag = Flag::list("role-name", "A role, by its name.");
+const ROLE_ID: Flag = Flag::list("role-id", "Grant the role with this ID; may be repeated.");
+const ROLE_NAME: Flag = Flag::list(
+    "role-name",
+    "Grant the role with this name; may be repeated.",
+);
 
 pub const COMMAND: Command = Command {
     name: "acl token",
     synopsis: "Manages tokens",
     help: "
-A token has a secret, which requests carry, and an accessor, which names
-it in public.
+Manages tokens. A token has a secret ID, which you send with requests, and an
+accessor ID, which identifies the token and is safe to share.
+
+    $ {program} acl token create -description=web -service-identity=web
+    $ {program} acl token read -self
 ",
     ..Command::PARENT
 };
@@ -43,7 +49,7 @@ Creates a token, and prints it.
         Flag::text("secret", "The secret ID, a UUID. Random by default."),
         Flag::text(
             "expires-ttl",
-            "How long it lasts, such as 8h. Forever by default."
+            "How long the token lasts, such as 8h. By default, it never expires.",
         ),
         Flag::bool("local", "Make the token valid only in this datacenter."),
         NAME,
@@ -59,6 +65,11 @@ Creates a token, and prints it.
 pub const DELETE: Command = Command {
     name: "acl token delete",
     synopsis: "Deletes a token",
+    help: "
+Deletes a token. Requests that carry it are refused from then on.
+
+    $ {program} acl token delete -accessor-id=\"$ACCESSOR_ID\"
+",
     flags: &[ACCESSOR, OLD_ID],
     run: Run::Flags(|console, flags| Noun::Token.delete(console, flags)),
     ..Command::FOR_SERVERS
@@ -67,6 +78,11 @@ pub const DELETE: Command = Command {
 pub const LIST: Command = Command {
     name: "acl token list",
     synopsis: "Lists the tokens",
+    help: "
+Lists the tokens with their accessor IDs, policies and roles.
+
+    $ {program} acl token list
+",
     flags: &[FORMAT_FLAG, META],
     run: Run::Flags(|console, flags| Noun::Token.list(console, flags)),
     ..Command::FOR_SERVERS
@@ -75,10 +91,16 @@ pub const LIST: Command = Command {
 pub const READ: Command = Command {
     name: "acl token read",
     synopsis: "Shows a token",
+    help: "
+Shows a token with its policies, roles and identities.
+
+    $ {program} acl token read -self
+    $ {program} acl token read -accessor-id=\"$ACCESSOR_ID\" -expanded
+",
     flags: &[
         ACCESSOR,
         OLD_ID,
-        Flag::bool("self", "Show the token of this request."),
+        Flag::bool("self", "Show the token that you pass to this command."),
         Flag::bool(
             "expanded",
             "Also show the rules of its policies, roles and identities.",
@@ -94,8 +116,12 @@ pub const UPDATE: Command = Command {
     name: "acl token update",
     synopsis: "Changes a token",
     help: "
-Changes a token. Fields that you omit are left unchanged. -policy-name and
-similar flags replace the whole list.
+Changes a token. Fields that you omit are left unchanged. Flags such as
+-policy-name replace the token's whole list. To add to a list, use a flag such
+as -append-policy-name.
+
+    $ {program} acl token update -accessor-id=\"$ACCESSOR_ID\" \\
+        -append-policy-name=app
 ",
     flags: with_grants![
         ACCESSOR,
@@ -103,24 +129,39 @@ similar flags replace the whole list.
         NAME,
         ROLE_ID,
         ROLE_NAME,
-        Flag::list("append-policy-id", "Like -policy-id, but appends."),
-        Flag::list("append-policy-name", "Like -policy-name, but appends."),
-        Flag::list("append-role-id", "Like -role-id, but appends."),
-        Flag::list("append-role-name", "Like -role-name, but appends."),
+        Flag::list(
+            "append-policy-id",
+            "Add the policy with this ID; may be repeated.",
+        ),
+        Flag::list(
+            "append-policy-name",
+            "Add the policy with this name; may be repeated.",
+        ),
+        Flag::list(
+            "append-role-id",
+            "Add the role with this ID; may be repeated.",
+        ),
+        Flag::list(
+            "append-role-name",
+            "Add the role with this name; may be repeated.",
+        ),
         Flag::list(
             "append-service-identity",
-            "Like -service-identity, but appends."
+            "Add a service identity, as NAME or NAME:DC1,DC2; may be repeated.",
         ),
-        Flag::list("append-node-identity", "Like -node-identity, but appends."),
-        Flag::bool("merge-policies", "Keep its existing policies."),
-        Flag::bool("merge-roles", "Keep its existing roles."),
+        Flag::list(
+            "append-node-identity",
+            "Add a node identity, as NAME:DATACENTER; may be repeated.",
+        ),
+        Flag::bool("merge-policies", "Keep the token's existing policies.",),
+        Flag::bool("merge-roles", "Keep the token's existing roles.",),
         Flag::bool(
             "merge-service-identities",
-            "Keep its existing service identities."
+            "Keep the token's existing service identities.",
         ),
         Flag::bool(
             "merge-node-identities",
-            "Keep its existing node identities."
+            "Keep the token's existing node identities.",
         ),
         grants::APPEND_TEMPLATE,
         grants::APPEND_TEMPLATE_FILE,
@@ -136,6 +177,8 @@ pub const CLONE: Command = Command {
     synopsis: "Copies a token",
     help: "
 Creates a token with the permissions of another one, and a new secret.
+
+    $ {program} acl token clone -accessor-id=\"$ACCESSOR_ID\"
 ",
     flags: &[ACCESSOR, OLD_ID, DESCRIPTION, FORMAT_FLAG],
     run: Run::Flags(clone),

@@ -9,9 +9,13 @@ pub const COMMAND: Command = Command {
     name: "agent",
     synopsis: "Runs an agent",
     help: "
-Runs an agent in the foreground until it is interrupted.
+Runs an agent in the foreground until you interrupt it. Every machine in a
+cluster runs one agent, either as a server or as a client. To try Tribune on
+one machine, use -dev. For production, let `{program} setup` write the
+configuration.
 
     $ {program} agent -dev
+    $ {program} agent -config-dir=/etc/tribune.d
     $ {program} agent -server -bootstrap-expect=1 -data-dir=/var/lib/tribune
 
 The agent accepts all flags of Consul's agent. When it starts, it lists those

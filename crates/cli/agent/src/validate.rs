@@ -8,15 +8,15 @@ pub const COMMAND: Command = Command {
     synopsis: "Checks configuration files",
     arguments: "[options] FILE_OR_DIRECTORY...",
     help: "
-Reads configuration files, and directories of them, as an agent would, and
-says what is wrong with them. Exits 0 if nothing is.
+Reads configuration files and directories as an agent would, and reports any
+errors. The command exits with 0 if the configuration is valid.
 
     $ {program} validate /etc/tribune.d
 ",
     flags: &[
         Flag::text(
             "config-format",
-            "The format of files without .hcl or .json in their names.",
+            "The format of files whose names do not end in .hcl or .json: hcl or json.",
         ),
         Flag::bool("quiet", "Print nothing if the files are valid."),
     ],

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use tribune_api::flags::FlagError;
+use tribune_config::keys_and_defaults;
 
 use super::console::Console;
 use super::flags::{Flag, Parsed};
@@ -21,6 +22,8 @@ pub struct Command {
     /// How the command treats surplus positional arguments, and flags that follow one.
     pub word_rule: WordRule,
     /// The help text. `{program}` is replaced by the name under which the program was invoked.
+    /// An indented paragraph holds examples, each of which starts with `$ `. The same text serves
+    /// `-help`, the manual pages and `docs/reference/commands.md`.
     pub help: &'static str,
     pub flags: &'static [Flag],
     /// Selects the flags of the HTTP API that the command accepts in addition to `flags`.
@@ -211,11 +214,16 @@ impl Command {
 fn agent_flags() -> Vec<Flag> {
     let mut flags = Vec::new();
     for flag in tribune_config::flags::flags() {
-        if flag.is_bool {
-            flags.push(Flag::bool(flag.name, flag.doc));
+        let definition = if flag.is_bool {
+            Flag::bool(flag.name, flag.doc)
         } else {
-            flags.push(Flag::text(flag.name, flag.doc));
-        }
+            Flag::text(flag.name, flag.doc)
+        };
+        let row = keys_and_defaults::rows().find(|row| row.flag == Some(flag.name));
+        flags.push(Flag {
+            config_key: row.map(|row| row.key),
+            ..definition
+        });
     }
     flags
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tribune_api::duration::GoDuration;
 use tribune_api::flags::{FlagError, parse_bool, scan};
 use tribune_api::messages;
+use tribune_config::keys_and_defaults;
 
 use super::Failure;
 
@@ -15,6 +16,8 @@ pub struct Flag {
     pub name: &'static str,
     pub kind: Kind,
     pub help: &'static str,
+    /// The configuration key that the flag sets. Only flags of the agent have one.
+    pub config_key: Option<&'static str>,
 }
 
 /// What a flag's value may be.
@@ -36,61 +39,72 @@ pub enum Kind {
 }
 
 impl Flag {
-    pub const fn bool(name: &'static str, help: &'static str) -> Self {
+    const fn new(name: &'static str, kind: Kind, help: &'static str) -> Self {
         Flag {
             name,
-            kind: Kind::Bool,
+            kind,
             help,
+            config_key: None,
         }
+    }
+
+    pub const fn bool(name: &'static str, help: &'static str) -> Self {
+        Flag::new(name, Kind::Bool, help)
     }
 
     pub const fn text(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::Text,
-            help,
-        }
+        Flag::new(name, Kind::Text, help)
     }
 
     pub const fn uint(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::Uint,
-            help,
-        }
+        Flag::new(name, Kind::Uint, help)
     }
 
     pub const fn count(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::Count,
-            help,
-        }
+        Flag::new(name, Kind::Count, help)
     }
 
     pub const fn port(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::Port,
-            help,
-        }
+        Flag::new(name, Kind::Port, help)
     }
 
     pub const fn list(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::List,
-            help,
-        }
+        Flag::new(name, Kind::List, help)
     }
 
     pub const fn map(name: &'static str, help: &'static str) -> Self {
-        Flag {
-            name,
-            kind: Kind::Map,
-            help,
+        Flag::new(name, Kind::Map, help)
+    }
+
+    /// Returns the flag's help text as full sentences, with the default of its configuration key.
+    pub fn description(&self) -> String {
+        let help = as_sentence(self.help);
+        match self.config_default() {
+            Some(default) => format!("{help} The default is {default}."),
+            None => help,
         }
     }
+
+    /// Returns the default of the flag's configuration key, unless that is empty or `false`.
+    fn config_default(&self) -> Option<&'static str> {
+        let row = keys_and_defaults::find(self.config_key?)?;
+        match row.default {
+            "" | "false" => None,
+            default => Some(default),
+        }
+    }
+}
+
+/// Turns a phrase into a sentence. The configuration crate describes the agent's flags in phrases.
+fn as_sentence(text: &str) -> String {
+    if text.ends_with('.') {
+        return text.to_owned();
+    }
+    let mut sentence = format!("{text}.");
+    if let Some(first_letter) = sentence.get_mut(..1) {
+        first_letter.make_ascii_uppercase();
+    }
+    sentence
 }
 
 /// A parsed command line: the validated flag values, and the positional arguments in `words`.

@@ -119,7 +119,7 @@ pub fn spelling(flag: &Flag) -> String {
 fn flag_help(flag: &Flag) -> String {
     let mut text = format!("  {}\n", spelling(flag));
     let mut line = String::new();
-    for word in flag.help.split_whitespace() {
+    for word in flag.description().split_whitespace() {
         let width_with_word = FLAG_HELP_INDENT.len() + line.len() + " ".len() + word.len();
         if !line.is_empty() && width_with_word > WIDTH {
             text.push_str(&format!("{FLAG_HELP_INDENT}{line}\n"));

@@ -17,10 +17,8 @@ use super::flags::{Flag, Parsed};
 
 const COLUMN_GAP: usize = 2;
 
-pub const FORMAT_FLAG: Flag = Flag::text(
-    "format",
-    "How to show the result: pretty (the default) or json.",
-);
+pub const FORMAT_FLAG: Flag =
+    Flag::text("format", "The output format: pretty (the default) or json.");
 
 /// Whether [`FORMAT_FLAG`] asks for JSON.
 pub fn wants_json(flags: &Parsed) -> Result<bool, Failure> {

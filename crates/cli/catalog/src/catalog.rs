@@ -40,6 +40,8 @@ pub const DATACENTERS: Command = Command {
     synopsis: "Lists the datacenters",
     help: "
 Lists the known datacenters, the nearest first.
+
+    $ {program} catalog datacenters
 ",
     run: Run::Flags(datacenters),
     ..Command::FOR_AGENT

@@ -19,11 +19,14 @@ command exits, and while Kubernetes does not answer.
     $ {program} sync-kubernetes -k8s-namespace=shop
 ",
     flags: &[
-        Flag::bool("add-namespace-suffix", "Name each service NAME-NAMESPACE."),
+        Flag::bool(
+            "add-namespace-suffix",
+            "Append the Kubernetes namespace to each service's name, as in NAME-NAMESPACE.",
+        ),
         Flag::text(
             "addresses",
-            "Which addresses to register: pods (the default), or consul for those of load \
-             balancers and node ports.",
+            "Which addresses to register: pods (the default) for the addresses of pods, or consul \
+             for those of load balancers and node ports.",
         ),
         Flag::bool(
             "all",
@@ -31,8 +34,8 @@ command exits, and while Kubernetes does not answer.
         ),
         Flag::text(
             "cluster-name",
-            "The name that marks the instances as this cluster's; a hash of the cluster's CA by \
-             default.",
+            "The name that identifies this Kubernetes cluster's instances in the catalog; a hash \
+             of the cluster's CA by default.",
         ),
         Flag::list(
             "k8s-namespace",
@@ -58,7 +61,7 @@ command exits, and while Kubernetes does not answer.
         ),
         Flag::text(
             "selector",
-            "Like -all, but only for the services that match this label selector.",
+            "Like -all, but only for the services that match this Kubernetes label selector.",
         ),
         Flag::text("service-prefix", "A prefix for the names of the services."),
     ],

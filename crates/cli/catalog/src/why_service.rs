@@ -20,9 +20,11 @@ pub const COMMAND: Command = Command {
     name: "why",
     synopsis: "Explains why a service, a call or a datacenter fails",
     help: "
-Explains why the agent gives the answers that it does.
+Diagnoses problems: why a service cannot be found, why a call or a URL fails,
+or why another datacenter is unreachable.
 
     $ {program} why service web
+    $ {program} why connection web db
     $ {program} why datacenter west
 ",
     ..Command::PARENT

@@ -10,14 +10,21 @@ pub const FORCE_LEAVE: Command = Command {
     synopsis: "Marks a failed member as having left",
     arguments: "[options] NODE",
     help: "
-Marks a failed member as having left, so that the others do not wait for it.
-A member that is still running is not removed.
+Marks a failed node as having left, so that the cluster stops waiting for it
+to come back. Use this when a machine is gone for good. A node that is still
+running is not removed.
 
     $ {program} force-leave node7
 ",
     flags: &[
-        Flag::bool("prune", "Remove the member immediately."),
-        Flag::bool("wan", "Remove a server from the WAN pool."),
+        Flag::bool(
+            "prune",
+            "Also remove the node from the list of members immediately.",
+        ),
+        Flag::bool(
+            "wan",
+            "Remove a server from the WAN gossip pool, which connects datacenters.",
+        ),
     ],
     run: Run::Flags(force_leave),
     ..Command::FOR_AGENT
@@ -42,9 +49,11 @@ fn force_leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 pub const INFO: Command = Command {
     name: "info",
-    synopsis: "Shows statistics of the agent",
+    synopsis: "Shows statistics about the agent",
     help: "
-Shows statistics of the agent and its subsystems.
+Shows statistics about the agent and its subsystems, such as Raft and gossip.
+
+    $ {program} info
 ",
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(info),
@@ -72,10 +81,12 @@ fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 pub const JOIN: Command = Command {
     name: "join",
-    synopsis: "Makes the agent join others",
+    synopsis: "Joins the agent to a cluster",
     arguments: "[options] ADDRESS...",
     help: "
-Makes the agent join the pool that the agents at these addresses belong to.
+Joins the agent to a cluster. Give the address of at least one agent that is
+already a member. To join automatically at every start, set retry_join in the
+configuration instead.
 
     $ {program} join 10.0.0.2 10.0.0.3:8301
 ",
@@ -123,8 +134,11 @@ pub const LEAVE: Command = Command {
     name: "leave",
     synopsis: "Makes the agent leave the cluster and stop",
     help: "
-Makes the agent leave the cluster and shut down. Unlike a crash, a leave makes
-the others forget its services immediately.
+Makes the agent leave the cluster gracefully and shut down. The cluster
+removes the agent's services immediately, instead of marking the node as
+failed.
+
+    $ {program} leave
 ",
     word_rule: WordRule::CountedByCommand,
     run: Run::Flags(leave),
@@ -151,9 +165,12 @@ fn leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 pub const RELOAD: Command = Command {
     name: "reload",
-    synopsis: "Makes the agent read its configuration again",
+    synopsis: "Reloads the agent's configuration",
     help: "
-Makes the agent read its configuration files again, as SIGHUP does.
+Makes the agent read its configuration files again, as SIGHUP does. Some
+settings take effect only after a restart.
+
+    $ {program} reload
 ",
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(reload),

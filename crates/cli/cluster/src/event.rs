@@ -17,15 +17,15 @@ store them.
         Flag::text("name", "The event's name; required."),
         Flag::text(
             "node",
-            "Only nodes whose name matches this regular expression.",
+            "Deliver the event only to nodes whose name matches this regular expression.",
         ),
         Flag::text(
             "service",
-            "Only nodes with a service that matches this expression.",
+            "Deliver the event only to nodes with a service that matches this regular expression.",
         ),
         Flag::text(
             "tag",
-            "Only services with a tag that matches this expression; needs -service.",
+            "With -service: the service must also have a tag that matches this regular expression.",
         ),
     ],
     word_rule: WordRule::CountedByCommand,

@@ -9,8 +9,8 @@ pub const COMMAND: Command = Command {
     name: "monitor",
     synopsis: "Streams the agent's log",
     help: "
-Shows what the agent logs from now on, until it is interrupted. The level may
-be lower than the agent's own log_level.
+Streams the agent's log until you interrupt the command. You can ask for more
+detail than the agent's own log_level provides.
 
     $ {program} monitor -log-level=debug
 ",
@@ -18,7 +18,7 @@ be lower than the agent's own log_level.
         Flag::bool("log-json", "Show lines as JSON."),
         Flag::text(
             "log-level",
-            "trace, debug, info (the default), warn or error.",
+            "The log level: trace, debug, info (the default), warn or error.",
         ),
     ],
     word_rule: WordRule::TOLERATED,

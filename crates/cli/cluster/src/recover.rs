@@ -9,18 +9,19 @@ use tribune_server::recovery::SurvivingServer;
 
 pub const COMMAND: Command = Command {
     name: "recover",
-    synopsis: "Continues with one server after most were lost",
+    synopsis: "Recovers a cluster that has lost most of its servers",
     arguments: "-data-dir=DIR [-lead]",
     help: "
-Use this when the data of most servers of a cluster is lost for good. If
-the data still exists, start those servers instead: then nothing is lost.
+Recovers a cluster from one server, after the data of most servers is lost for
+good. If their data still exists, start those servers instead, so that nothing
+is lost.
 
-Shows the data of a stopped server, and changes nothing:
+First stop the server and look at its data. This changes nothing:
 
     $ {program} recover -data-dir=/var/lib/tribune
 
-Makes this server the leader when it starts. The others join it again, with
-empty data directories:
+Then add -lead, so that this server becomes the leader when it starts. Start
+the other servers with empty data directories, and they join it again.
 
     $ {program} recover -data-dir=/var/lib/tribune -lead
 ",

@@ -24,21 +24,24 @@ use super::without_slash;
 
 pub(super) const WAIT: Flag = Flag::bool(
     "wait",
-    "Wait until all nodes have the keys, or have failed.",
+    "Wait until every node has applied the keys or reported an error.",
 );
 pub(super) const TIMEOUT: Flag =
     Flag::text("timeout", "How long to wait for the nodes; 2m by default.");
 
 pub const COMMAND: Command = Command {
     name: "kv applied",
-    synopsis: "Shows which nodes have the keys of a prefix",
+    synopsis: "Shows which nodes have applied the keys of a prefix",
     arguments: "[options] [PREFIX]",
     help: "
-Lists the nodes that apply keys below a prefix to files or programs, with the
-version that each has, or its error. Clients that only follow the keys are
-listed as listeners. It exits with 2 if a node does not have the newest keys.
+Lists the nodes that apply the keys below a prefix, for example with
+`{program} sync` or `{program} run`. Each node is shown with the version that it
+has applied, or with its error. Clients that only watch the keys are shown as
+listeners.
 
     $ {program} kv applied app/
+
+The command exits with 2 if a node does not have the newest keys.
 ",
     flags: &[FORMAT_FLAG, TIMEOUT, WAIT],
     word_rule: WordRule::FlagsAnywhere,

@@ -20,9 +20,9 @@ Deletes a key. It is not an error if the key does not exist.
     flags: &[
         Flag::bool(
             "cas",
-            "Delete only if the key's index is still -modify-index.",
+            "Check and set: delete the key only if its ModifyIndex still equals -modify-index.",
         ),
-        Flag::uint("modify-index", "The index -cas expects."),
+        Flag::uint("modify-index", "The ModifyIndex that -cas expects."),
         REASON,
         Flag::bool("recurse", "Delete every key with the prefix."),
     ],

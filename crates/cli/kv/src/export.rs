@@ -16,7 +16,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Prints a tree of keys as JSON",
     arguments: "[KEY_OR_PREFIX]",
     help: "
-Prints every key with the prefix as JSON, values in base64, for kv import.
+Prints all keys with a prefix as JSON, in the format that `{program} kv import`
+reads. Values are encoded in base64.
 
     $ {program} kv export web/ > web.json
 ",

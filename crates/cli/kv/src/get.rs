@@ -14,7 +14,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Shows a key, a tree of keys, or their names",
     arguments: "[options] [KEY_OR_PREFIX]",
     help: "
-Shows the value of a key, and exits 1 if there is none.
+Prints the value of a key. The command exits with 1 if the key does not exist.
+Use -recurse to print all keys with a prefix, or -keys to list their names.
 
     $ {program} kv get web/port
     $ {program} kv get -recurse web/
@@ -28,7 +29,7 @@ Shows the value of a key, and exits 1 if there is none.
         ),
         Flag::bool(
             "keys",
-            "Show only names with the prefix, up to the next separator.",
+            "List only the names of the keys with the prefix, up to the next separator.",
         ),
         Flag::bool("recurse", "Show every key with the prefix, as key:value."),
         Flag::text("separator", "The separator for -keys; a slash by default."),

@@ -28,8 +28,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Sets keys from JSON",
     arguments: "[options] [DATA]",
     help: "
-Sets the keys that kv export printed. The data is the argument itself, the
-content of a file (@file), or standard input (-).
+Imports keys from the JSON that `{program} kv export` prints. DATA is the JSON
+itself, @FILE, or - for standard input.
 
     $ {program} kv import @web.json
     $ {program} kv import -prefix=copy/ @web.json

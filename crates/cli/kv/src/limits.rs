@@ -18,18 +18,22 @@ pub const LIMITS: Command = Command {
     synopsis: "Shows or sets how much history is kept",
     arguments: "[options] [PREFIX]",
     help: "
-Shows the history limits, or sets them for a prefix. The longest matching
-prefix applies. With -all they are for all other keys, and -bytes limits the
-whole history. History beyond a new limit is dropped.
-
-Setting limits with neither a prefix nor -all is deprecated, because an empty
-variable looks the same. It acts as -all with a warning, but fails if the new
-limits would delete any existing version.
+Shows or sets how much history the key/value store keeps. Give a prefix to set
+the limits for its keys; the longest matching prefix applies. History that
+exceeds a new limit is deleted.
 
     $ {program} kv limits
     $ {program} kv limits -history=0 secrets/
     $ {program} kv limits -history=100 -age=8760h app/
+
+With -all, you set the limits for all other keys, and -bytes limits the size
+of the whole history.
+
     $ {program} kv limits -age=720h -all
+
+Setting limits with neither a prefix nor -all is deprecated, because an empty
+shell variable would look the same. The command then warns and acts as with
+-all, but fails if the new limits would delete any existing version.
 ",
     flags: &[
         Flag::text("age", "How long a change is kept, such as 720h."),
@@ -52,9 +56,10 @@ pub const PURGE: Command = Command {
     synopsis: "Removes old values from the history",
     arguments: "[options] KEY_OR_PREFIX",
     help: "
-Removes the old values of a key or a prefix from the history, such as a
-password that was written by mistake. The current values, and who changed
-them when, stay. Existing backups are not changed.
+Removes the old values of a key or a prefix from the history. Use it if, for
+example, a password was written by mistake. The current values stay, and so
+does the record of who changed them and when. Existing backups are not
+changed.
 
     $ {program} kv purge app/password
 ",

@@ -13,32 +13,38 @@ pub const COMMAND: Command = Command {
     synopsis: "Sets a key",
     arguments: "[options] KEY [DATA]",
     help: "
-Sets a key to the data: the argument itself, the content of a file (@file), or
-standard input (-). Without data the value is empty.
+Sets the value of a key. DATA is the value itself, @FILE, or - for standard
+input. Without DATA, the value is empty.
 
     $ {program} kv put web/port 8080
     $ {program} kv put web/config @config.json
     $ {program} kv put -cas -modify-index=120 web/port 8081
-    $ {program} kv put -acquire -session=<id> service/leader node1
+    $ {program} kv put -acquire -session=\"$SESSION_ID\" service/leader node1
 ",
     flags: &[
-        Flag::bool("acquire", "Take the key's lock for -session."),
+        Flag::bool("acquire", "Lock the key for the session given by -session."),
         Flag::bool("base64", "Decode the data from base64."),
         Flag::bool(
             "cas",
-            "Write only if the key's index is still -modify-index.",
+            "Check and set: write the key only if its ModifyIndex still equals -modify-index.",
         ),
         Flag::uint(
             "flags",
-            "A number to store with the value, for applications.",
+            "A number to store with the value, for your application's own use; 0 by default.",
         ),
         Flag::uint(
             "modify-index",
-            "The index -cas expects; 0 means that the key is absent.",
+            "The ModifyIndex that -cas expects. With 0, the key must not exist yet.",
         ),
         REASON,
-        Flag::bool("release", "Give up the key's lock, held by -session."),
-        Flag::text("session", "The session for -acquire and -release."),
+        Flag::bool(
+            "release",
+            "Release the lock that -session holds on the key.",
+        ),
+        Flag::text(
+            "session",
+            "The ID of the session for -acquire and -release.",
+        ),
     ],
     word_rule: WordRule::CountedByCommand,
     run: Run::Flags(run),

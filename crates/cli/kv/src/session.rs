@@ -11,12 +11,12 @@ pub const COMMAND: Command = Command {
     name: "session",
     synopsis: "Creates, lists, renews and destroys sessions",
     help: "
-Creates, lists, renews and destroys sessions. A session holds the locks of
-keys; when it ends, they are released or deleted.
+Creates, lists, renews and destroys sessions. A session holds locks on keys.
+When the session ends, those keys are released or deleted.
 
     $ {program} session create -name=deploy -ttl=30s
-    $ {program} kv put -acquire -session=<id> deploy/lock me
-    $ {program} session destroy <id>
+    $ {program} kv put -acquire -session=\"$SESSION_ID\" deploy/lock me
+    $ {program} session destroy \"$SESSION_ID\"
 ",
     ..Command::PARENT
 };
@@ -79,27 +79,36 @@ Creates a session on the agent's node and prints its id.
     flags: &[
         Flag::text(
             "behavior",
-            "What becomes of the keys it holds when it ends: release (the default) or delete.",
+            "What happens to the session's locked keys when it ends: release (the default) or \
+             delete.",
         ),
         FORMAT_FLAG,
         Flag::text(
             "lock-delay",
-            "How long its keys cannot be locked after it ends; 15s by default, at most 1m.",
+            "How long after the session ends its keys cannot be locked again; 15s by default, at \
+             most 1m.",
         ),
         Flag::text("name", "A human-readable name."),
-        Flag::text("node", "The node, if not the agent's own."),
-        Flag::bool("no-checks", "Do not depend on the health of the node."),
+        Flag::text(
+            "node",
+            "The node that the session belongs to; the agent's node by default.",
+        ),
+        Flag::bool(
+            "no-checks",
+            "Keep the session alive even if its node fails.",
+        ),
         Flag::list(
             "node-check",
-            "Depend on this check of the node; may be repeated.",
+            "End the session if this check of the node becomes critical; may be repeated.",
         ),
         Flag::list(
             "service-check",
-            "Depend on this check of a service; may be repeated.",
+            "End the session if this check of a service becomes critical; may be repeated.",
         ),
         Flag::text(
             "ttl",
-            "Expire it unless it is renewed within this time, from 10s to 24h.",
+            "End the session unless it is renewed within this time, from 10s to 24h. By default, \
+             the session has no TTL.",
         ),
     ],
     run: Run::Flags(create),
@@ -177,8 +186,10 @@ pub const DESTROY: Command = Command {
     synopsis: "Destroys a session",
     arguments: "[options] ID",
     help: "
-Destroys a session; the keys it holds are released or deleted, as its behavior
-says. Exits 1 if there is none with this id.
+Destroys a session. Its locked keys are released or deleted, depending on the
+session's behavior. The command exits with 1 if the session does not exist.
+
+    $ {program} session destroy \"$SESSION_ID\"
 ",
     run: Run::Flags(destroy),
     ..Command::FOR_SERVERS
@@ -204,7 +215,9 @@ pub const INFO: Command = Command {
     synopsis: "Shows a session",
     arguments: "[options] ID",
     help: "
-Shows a session, and exits 1 if there is none with this id.
+Shows a session. The command exits with 1 if the session does not exist.
+
+    $ {program} session info \"$SESSION_ID\"
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(info),
@@ -226,10 +239,12 @@ pub const LIST: Command = Command {
     synopsis: "Lists the sessions",
     help: "
 Lists the sessions of the datacenter, or of one node.
+
+    $ {program} session list
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::text("node", "Only sessions of this node."),
+        Flag::text("node", "List only the sessions of this node."),
     ],
     run: Run::Flags(list),
     ..Command::FOR_SERVERS
@@ -280,7 +295,10 @@ pub const RENEW: Command = Command {
     synopsis: "Renews a session's TTL",
     arguments: "[options] ID",
     help: "
-Renews the TTL of a session, and exits 1 if there is none with this id.
+Renews a session, which restarts its TTL. The command exits with 1 if the
+session does not exist.
+
+    $ {program} session renew \"$SESSION_ID\"
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(renew),

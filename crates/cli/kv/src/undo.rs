@@ -24,15 +24,16 @@ pub const COMMAND: Command = Command {
     synopsis: "Reverts keys to an earlier state",
     arguments: "[options] KEY_OR_PREFIX",
     help: "
-Undoes the last change of a key or a prefix, or all changes after an index. It
-shows the difference and asks for confirmation. If somebody changes the keys
-meanwhile, nothing is written. Held locks stay as they are.
-
-An undo is a change like any other, so a second one reverts the first. To go
-further back, pass -index.
+Undoes the last change to a key or a prefix, or all changes after an index.
+The command shows the differences and asks for confirmation. If somebody
+changes the keys in the meantime, nothing is written. Keys that are held as
+locks stay as they are.
 
     $ {program} kv undo app/
     $ {program} kv undo -index=120 -wait app/
+
+An undo is a change like any other, so a second undo reverts the first. To go
+further back, pass an index from `{program} kv history` as -index.
 ",
     flags: &[
         ALL,

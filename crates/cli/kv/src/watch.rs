@@ -23,58 +23,67 @@ pub const COMMAND: Command = Command {
     synopsis: "Shows cluster data, or runs a program on each change",
     arguments: "[options] [child...]",
     help: "
-Watches keys, services, nodes, checks or events. Without a program it prints
-the current data as JSON and exits. With a program it runs the program at once
-and at every change. The program reads the JSON from its standard input and
-the index from CONSUL_INDEX. The command exits when the program fails.
-Signals are passed on to the program.
+Watches keys, services, nodes, checks or events. Without a program, the
+command prints the current data as JSON and exits.
 
     $ {program} watch -type=key -key=web/motd
+
+With a program, the command runs it once at the start and again after every
+change. The program gets the JSON on standard input, and the index in
+CONSUL_INDEX. Signals are forwarded to the program, and the command exits if
+the program fails.
+
     $ {program} watch -type=service -service=web -passingonly=1 ./reload.sh
     $ {program} watch -type=query -name=db ./reload.sh
     $ {program} watch -type=event -name=deploy -shell=false cat
 
-With -feed it prints all rows of some topics, and then each change, as one
-line of JSON for each event. The topics are service:NAME, services, nodes,
-kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
+With -feed, the command prints the current entries of some topics and then
+every change, with one line of JSON for each event. The topics are
+service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, checks:node:NAME
+and checks:service:NAME.
 
     $ {program} watch -feed service:web kv:web/
 ",
     flags: &[
         Flag::bool(
             "feed",
-            "Follow the feed of the topics that the arguments name.",
+            "Stream the changes to the topics that you give as arguments.",
         ),
         Flag::text(
             "filter",
-            "Only rows for which this filter expression is true.",
+            "Include only the entries that match this filter expression.",
         ),
         Flag::text(
             "from",
-            "Where -feed starts: the ID of an event, an index, or now.",
+            "Where -feed starts: the ID of an event, an index, or now. By default, it starts with \
+             the current entries.",
         ),
         Flag::text("key", "The key, for -type=key."),
         Flag::text(
             "name",
-            "The prepared query for -type=query, or only this event for -type=event.",
+            "With -type=query: the prepared query. With -type=event: the name of the events to \
+             watch.",
         ),
         Flag::text(
             "passingonly",
             "With -type=service: true lists only instances that pass their checks.",
         ),
         Flag::text("prefix", "The key prefix, for -type=keyprefix."),
-        Flag::text("service", "The service, for -type=service and checks."),
+        Flag::text(
+            "service",
+            "The name of the service, for -type=service or -type=checks.",
+        ),
         Flag::text(
             "service-id",
-            "The id on this agent, for -type=agent_service.",
+            "The ID of a service on this agent, for -type=agent_service.",
         ),
         Flag::bool(
             "shell",
-            "Run the program in a shell, $SHELL or /bin/sh; the default.",
+            "Run the program with $SHELL or /bin/sh; true by default.",
         ),
         Flag::text(
             "state",
-            "passing, warning, critical or any, for -type=checks.",
+            "With -type=checks: the state to watch, which is passing, warning, critical or any.",
         ),
         Flag::list("tag", "A tag that instances must have; may be repeated."),
         Flag::text(
@@ -84,7 +93,8 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         ),
         Flag::text(
             "values",
-            "new, both or hash: which values a -feed event includes.",
+            "What a -feed event includes: new (the default) for the new value, both for the old \
+             value too, or hash for only a hash.",
         ),
     ],
     word_rule: WordRule::Program,

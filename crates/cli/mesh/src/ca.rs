@@ -12,12 +12,23 @@ const ROUTE: &str = "/v1/connect/ca/configuration";
 pub const COMMAND: Command = Command {
     name: "connect ca",
     synopsis: "Manages the built-in CA",
+    help: "
+Manages the built-in certificate authority (CA), which issues the certificates
+of the service mesh.
+
+    $ {program} connect ca get-config
+",
     ..Command::PARENT
 };
 
 pub const GET: Command = Command {
     name: "connect ca get-config",
     synopsis: "Shows the configuration of the CA",
+    help: "
+Prints the configuration of the mesh's CA as JSON.
+
+    $ {program} connect ca get-config
+",
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(get),
     ..Command::FOR_SERVERS
@@ -27,16 +38,17 @@ pub const SET: Command = Command {
     name: "connect ca set-config",
     synopsis: "Replaces the configuration of the CA",
     help: "
-Replaces the configuration of the CA with a file in the form of get-config. A
-new PrivateKey rotates the root, without interrupting traffic.
+Replaces the configuration of the mesh's CA. The file has the format that
+`{program} connect ca get-config` prints. A new PrivateKey rotates the root
+certificate without interrupting traffic.
 
     $ {program} connect ca set-config -config-file=ca.json
 ",
     flags: &[
-        Flag::text("config-file", "The configuration as JSON."),
+        Flag::text("config-file", "The JSON file with the new configuration."),
         Flag::bool(
             "force-without-cross-signing",
-            "Not needed: the CA cross-signs if it can.",
+            "Accepted for compatibility. The CA cross-signs the new root whenever it can.",
         ),
     ],
     word_rule: WordRule::TOLERATED,

@@ -16,16 +16,25 @@ const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaul
 const NAME: Flag = Flag::text("name", "The name of the entry.");
 const CAS: Flag = Flag::bool(
     "cas",
-    "Act only if the entry's index is still -modify-index.",
+    "Check and set: act only if the entry's ModifyIndex still equals -modify-index.",
 );
 const INDEX: Flag = Flag::uint(
     "modify-index",
-    "The ModifyIndex for -cas; 0 for a new entry.",
+    "The ModifyIndex that -cas expects; 0 for a new entry.",
 );
 
 pub const COMMAND: Command = Command {
     name: "config",
     synopsis: "Manages the configuration entries of the service mesh",
+    help: "
+Manages configuration entries, such as service-defaults and service-router.
+They are stored on the servers, and control how the service mesh routes and
+secures traffic. To check an agent's own configuration files, use
+`{program} validate`.
+
+    $ {program} config write web-defaults.hcl
+    $ {program} config read -kind=service-defaults -name=web
+",
     ..Command::PARENT
 };
 
@@ -34,8 +43,9 @@ pub const WRITE: Command = Command {
     synopsis: "Creates or replaces a configuration entry",
     arguments: "[options] FILE",
     help: "
-Creates or replaces the entry in a file of HCL or JSON. The file - is the
-standard input. It warns of settings that have no effect.
+Creates or replaces a configuration entry from an HCL or JSON file. Pass - to
+read from standard input. The command warns about settings that have no
+effect.
 
     $ {program} config write web-defaults.hcl
 ",
@@ -47,6 +57,11 @@ standard input. It warns of settings that have no effect.
 pub const READ: Command = Command {
     name: "config read",
     synopsis: "Shows a configuration entry as JSON",
+    help: "
+Prints a configuration entry as JSON. Both -kind and -name are required.
+
+    $ {program} config read -kind=service-defaults -name=web
+",
     flags: &[KIND, NAME],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(read),
@@ -56,6 +71,11 @@ pub const READ: Command = Command {
 pub const LIST: Command = Command {
     name: "config list",
     synopsis: "Lists the configuration entries of a kind",
+    help: "
+Lists the names of the configuration entries of one kind.
+
+    $ {program} config list -kind=service-defaults
+",
     flags: &[
         Flag::text(
             "filter",
@@ -71,6 +91,13 @@ pub const LIST: Command = Command {
 pub const DELETE: Command = Command {
     name: "config delete",
     synopsis: "Deletes a configuration entry",
+    help: "
+Deletes a configuration entry. Select it with -kind and -name, or give the
+file that defines it.
+
+    $ {program} config delete -kind=service-defaults -name=web
+    $ {program} config delete -filename=web-defaults.hcl
+",
     flags: &[
         CAS,
         Flag::text(

@@ -26,11 +26,14 @@ pub const COMMAND: Command = Command {
     synopsis: "Runs or configures Envoy as a sidecar proxy or a gateway",
     arguments: "[options] [-- ENVOY OPTIONS]",
     help: "
-Runs Envoy, which gets its configuration from the agent's gRPC port. With
--bootstrap, it prints Envoy's bootstrap instead, which contains the token.
+Runs Envoy as a sidecar proxy or a gateway. Envoy gets its configuration from
+the agent's gRPC port. Arguments after `--` are passed to Envoy.
 
     $ {program} connect envoy -sidecar-for=web -- -l debug
     $ {program} connect envoy -gateway=ingress -service=edge -register
+
+With -bootstrap, the command prints Envoy's bootstrap configuration instead.
+Keep that output secret, because it contains the token.
 ",
     flags: &[
         Flag::text(
@@ -49,7 +52,10 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
             "bind-address",
             "With -register: NAME=ADDRESS:PORT, where the gateway listens.",
         ),
-        Flag::bool("bootstrap", "Print the bootstrap instead of running Envoy."),
+        Flag::bool(
+            "bootstrap",
+            "Print Envoy's bootstrap configuration instead of running Envoy.",
+        ),
         Flag::text(
             "deregister-after-critical",
             "With -register: deregister the gateway after it has been critical this long.",
@@ -65,7 +71,10 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
             "The port at which to serve /ready.",
         ),
         Flag::text("envoy-version", IGNORED_FLAG_HELP),
-        Flag::text("gateway", "ingress or terminating: run a gateway."),
+        Flag::text(
+            "gateway",
+            "Run a gateway of this kind: ingress or terminating.",
+        ),
         link::ADDRESS,
         link::CA_FILE,
         link::CA_PATH,
@@ -82,7 +91,7 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
         ),
         Flag::text(
             "prometheus-backend-port",
-            "A local port that serves the metrics instead.",
+            "Serve the metrics from this local port instead of from Envoy's admin port.",
         ),
         Flag::text(
             "prometheus-scrape-path",
@@ -90,13 +99,16 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
         ),
         Flag::text(
             "proxy-id",
-            "The ID of the proxy's registration. Also CONNECT_PROXY_ID.",
+            "The ID under which the proxy is registered. You can also set CONNECT_PROXY_ID.",
         ),
-        Flag::bool("register", "Register the gateway first."),
+        Flag::bool(
+            "register",
+            "Register the gateway with the agent before starting it.",
+        ),
         Flag::text("service", "The name of the gateway; its kind by default."),
         Flag::text(
             "sidecar-for",
-            "The ID of the sidecar's service. Also CONNECT_SIDECAR_FOR.",
+            "The ID of the service whose sidecar to run. You can also set CONNECT_SIDECAR_FOR.",
         ),
         Flag::text(
             "wan-address",

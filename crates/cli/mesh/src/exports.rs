@@ -18,11 +18,20 @@ use super::intention::EXACT as INTENTION_ROUTE;
 pub const EXPOSE: Command = Command {
     name: "connect expose",
     synopsis: "Adds a service to an ingress gateway, and allows its calls",
+    help: "
+Adds a service to a listener of an ingress gateway, and creates an intention
+that lets the gateway call the service.
+
+    $ {program} connect expose -service=web -ingress-gateway=edge -port=8080
+",
     flags: &[
         Flag::list("host", "A host name for the service; may be repeated."),
         Flag::text("ingress-gateway", "The name of the gateway."),
         Flag::port("port", "The port of the gateway's listener."),
-        Flag::text("protocol", "tcp (the default), http, http2 or grpc."),
+        Flag::text(
+            "protocol",
+            "The protocol of the listener: tcp (the default), http, http2 or grpc.",
+        ),
         Flag::text("service", "The name of the service."),
     ],
     word_rule: WordRule::TOLERATED,
@@ -33,6 +42,12 @@ pub const EXPOSE: Command = Command {
 pub const EXPORT: Command = Command {
     name: "services export",
     synopsis: "Records a service for export; Tribune has no peering yet",
+    help: "
+Records that a service is exported to cluster peers. Tribune does not support
+peering yet, so the record is only stored.
+
+    $ {program} services export -name=web -consumer-peers=partner
+",
     flags: &[
         Flag::text("consumer-peers", "The peers, separated by commas."),
         Flag::text("name", "The name of the service."),
@@ -45,6 +60,11 @@ pub const EXPORT: Command = Command {
 pub const LIST: Command = Command {
     name: "services exported-services",
     synopsis: "Lists the services that are recorded for export",
+    help: "
+Lists the services that `{program} services export` has recorded.
+
+    $ {program} services exported-services
+",
     flags: &[FORMAT_FLAG],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(list),

@@ -37,6 +37,13 @@ const PAIR_DEFAULTS: Command = Command {
 pub const COMMAND: Command = Command {
     name: "intention",
     synopsis: "Manages which service may call which",
+    help: "
+Manages intentions. An intention allows or denies the calls from one service
+to another in the service mesh.
+
+    $ {program} intention create web db
+    $ {program} intention check web db
+",
     ..Command::PARENT
 };
 
@@ -55,7 +62,7 @@ service. A deny also closes open connections.
         Flag::bool("deny", "Deny the calls."),
         Flag::bool(
             "file",
-            "The arguments are files, each with one intention as JSON.",
+            "Treat the arguments as JSON files, each of which defines one intention.",
         ),
         Flag::map("meta", "Metadata as key=value; may be repeated."),
         Flag::bool("replace", "Replace the intention if it exists."),
@@ -68,6 +75,13 @@ service. A deny also closes open connections.
 pub const CHECK: Command = Command {
     name: "intention check",
     synopsis: "Shows whether one service may connect to another",
+    help: "
+Prints Allowed or Denied, depending on whether the source service may connect
+to the destination. The exit code is 0 if it may, 1 if it may not, and 2 for
+an error.
+
+    $ {program} intention check web db
+",
     bad_flags_code: EXIT_CHECK_ERROR,
     run: Run::Flags(check),
     ..PAIR_DEFAULTS
@@ -76,6 +90,11 @@ pub const CHECK: Command = Command {
 pub const GET: Command = Command {
     name: "intention get",
     synopsis: "Shows an intention, by its services or its ID",
+    help: "
+Shows an intention. Give its source and destination, or its ID.
+
+    $ {program} intention get web db
+",
     run: Run::Flags(get),
     ..PAIR_DEFAULTS
 };
@@ -83,6 +102,11 @@ pub const GET: Command = Command {
 pub const DELETE: Command = Command {
     name: "intention delete",
     synopsis: "Deletes an intention, by its services or its ID",
+    help: "
+Deletes an intention. Give its source and destination, or its ID.
+
+    $ {program} intention delete web db
+",
     run: Run::Flags(delete),
     ..PAIR_DEFAULTS
 };
@@ -90,6 +114,12 @@ pub const DELETE: Command = Command {
 pub const LIST: Command = Command {
     name: "intention list",
     synopsis: "Lists the intentions in order of precedence",
+    help: "
+Lists all intentions in order of precedence. The command exits with 2 if there
+are none.
+
+    $ {program} intention list
+",
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(list),
     ..Command::FOR_SERVERS
@@ -99,12 +129,19 @@ pub const MATCH: Command = Command {
     name: "intention match",
     synopsis: "Lists the intentions that apply to a service",
     arguments: "[options] SERVICE",
+    help: "
+Lists the intentions that apply to the calls to a service. With -source, it
+lists those that apply to the calls from the service.
+
+    $ {program} intention match db
+    $ {program} intention match -source web
+",
     flags: &[
         Flag::bool(
             "destination",
-            "Match it as the destination. This is the default.",
+            "Match the service as the destination of calls. This is the default.",
         ),
-        Flag::bool("source", "Match it as the source."),
+        Flag::bool("source", "Match the service as the source of calls."),
     ],
     run: Run::Flags(matches),
     ..Command::FOR_SERVERS

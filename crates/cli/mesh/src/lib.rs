@@ -25,6 +25,13 @@ use self::agent::Agent;
 pub const CONNECT: Command = Command {
     name: "connect",
     synopsis: "Runs proxies and manages the CA of the service mesh",
+    help: "
+Runs the sidecar proxies and gateways of the service mesh, and manages its
+certificate authority.
+
+    $ {program} connect proxy -sidecar-for=web
+    $ {program} connect ca get-config
+",
     ..Command::PARENT
 };
 

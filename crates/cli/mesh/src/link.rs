@@ -14,16 +14,18 @@ use super::Agent;
 
 pub(super) const ADDRESS: Flag = Flag::text(
     "grpc-addr",
-    "The agent's gRPC port: host:port, https://host:port or unix://path. Also CONSUL_GRPC_ADDR; \
-     by default, the agent is asked.",
+    "The address of the agent's gRPC port: host:port, https://host:port or unix://path. Defaults \
+     to TRIBUNE_GRPC_ADDR or CONSUL_GRPC_ADDR, and then to the port that the agent reports.",
 );
 pub(super) const CA_FILE: Flag = Flag::text(
     "grpc-ca-file",
-    "The CA file for the gRPC port, which turns TLS on. Also CONSUL_GRPC_CACERT.",
+    "Use TLS for the gRPC port, and verify it with this CA file. Defaults to TRIBUNE_GRPC_CACERT \
+     or CONSUL_GRPC_CACERT.",
 );
 pub(super) const CA_PATH: Flag = Flag::text(
     "grpc-ca-path",
-    "A directory of CA files for the gRPC port. Also CONSUL_GRPC_CAPATH.",
+    "A directory of CA files for the gRPC port. Defaults to TRIBUNE_GRPC_CAPATH or \
+     CONSUL_GRPC_CAPATH.",
 );
 pub(super) const CLIENT_CERT: Flag = Flag::text(
     "grpc-client-cert",

@@ -26,8 +26,9 @@ pub const COMMAND: Command = Command {
     name: "connect proxy",
     synopsis: "Runs a sidecar proxy or a gateway",
     help: "
-Encrypts and authorizes the traffic of one service. It keeps serving while its
-agent and the servers are down, until its certificate expires.
+Runs Tribune's built-in proxy as a sidecar or a gateway. The proxy encrypts a
+service's traffic and enforces its intentions. If the agent or the servers are
+down, the proxy keeps serving until its certificate expires.
 
     $ {program} connect proxy -sidecar-for=web
     $ {program} connect proxy -service=admin -upstream=db:9191
@@ -36,11 +37,11 @@ agent and the servers are down, until its certificate expires.
     flags: &[
         Flag::text(
             "c",
-            "A bootstrap from `connect envoy`: take the place of that Envoy.",
+            "Run in place of Envoy, using this bootstrap file from the `connect envoy` command.",
         ),
         Flag::list(
             "cert-file",
-            "A certificate for an ingress gateway's clients; may be repeated.",
+            "A certificate that an ingress gateway presents to its clients; may be repeated.",
         ),
         Flag::text(
             "certificate-dir",
@@ -56,16 +57,22 @@ agent and the servers are down, until its certificate expires.
         ),
         Flag::text(
             "gateway",
-            "ingress or terminating: run a gateway named -service.",
+            "Run a gateway of this kind: ingress or terminating. -service gives its name.",
         ),
         Flag::list("key-file", "The key of each -cert-file, in the same order."),
-        Flag::text("l", "The log level, as Envoy names it."),
+        Flag::text(
+            "l",
+            "The log level in Envoy's notation, for compatibility; info by default.",
+        ),
         Flag::text(
             "listen",
-            "With -service: the address for callers, such as :8443.",
+            "With -service: the address at which to accept calls from the mesh, such as :8443.",
         ),
         Flag::bool("log-json", "Write the log as JSON."),
-        Flag::text("log-level", "debug, info (the default), warn or error."),
+        Flag::text(
+            "log-level",
+            "The log level: debug, info (the default), warn or error.",
+        ),
         Flag::text(
             "otlp-endpoint",
             "Send spans to this collector, such as http://127.0.0.1:4318.",
@@ -90,11 +97,12 @@ agent and the servers are down, until its certificate expires.
         Flag::text("sidecar-for", "The ID of the service whose sidecar to run."),
         Flag::text(
             "trace-sample",
-            "The fraction of new traces that is recorded; 1 by default.",
+            "The fraction of new traces to record, from 0 to 1; 1 by default.",
         ),
         Flag::list(
             "upstream",
-            "With -service: NAME:PORT or NAME:ADDRESS:PORT; may be repeated.",
+            "With -service: a service to call and the local port to offer it on, as NAME:PORT or \
+             NAME:ADDRESS:PORT; may be repeated.",
         ),
     ],
     run: Run::Flags(run),

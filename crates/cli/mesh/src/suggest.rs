@@ -18,11 +18,12 @@ use super::intention::EXACT;
 
 pub const COMMAND: Command = Command {
     name: "intention suggest",
-    synopsis: "Writes the intentions that the observed traffic needs",
+    synopsis: "Suggests intentions from the observed traffic",
     help: "
-Prints a command for each pair of services whose calls only the default policy
-or '*' => '*' allows. Once these intentions exist, you can deny the rest. It
-also names the upstreams that nobody has called yet.
+Suggests the intentions that your traffic needs, so that you can deny all
+other calls. It prints a command for each pair of services whose calls are
+allowed only by the default policy or by an intention from * to *. It also
+lists the upstreams that are declared but have not been called yet.
 
     $ {program} intention suggest
     $ {program} intention suggest -declared -write
@@ -33,7 +34,10 @@ also names the upstreams that nobody has called yet.
             "declared",
             "Include the upstreams that nobody has called yet.",
         ),
-        Flag::bool("write", "Create the intentions."),
+        Flag::bool(
+            "write",
+            "Create the intentions instead of only printing them.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS

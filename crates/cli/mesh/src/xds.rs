@@ -15,7 +15,13 @@ use super::{Agent, link};
 
 pub const COMMAND: Command = Command {
     name: "xds",
-    synopsis: "Connects gRPC programs and edge proxies without a sidecar",
+    synopsis: "Connects gRPC applications and Envoy without a sidecar",
+    help: "
+Lets gRPC applications and standalone Envoy proxies discover services through
+the agent's xDS API, without a sidecar.
+
+    $ {program} xds bootstrap -out=xds.json
+",
     ..Command::PARENT
 };
 
@@ -23,27 +29,32 @@ pub const BOOTSTRAP: Command = Command {
     name: "xds bootstrap",
     synopsis: "Writes the bootstrap file for gRPC or a plain Envoy",
     help: "
-Writes the file with which a gRPC program resolves xds:///NAME through this
-agent. The file contains the token of this command.
+Writes the bootstrap file that lets a gRPC application resolve xds:///NAME
+through this agent. The file contains the token that you pass to this command.
 
     $ {program} xds bootstrap -out=xds.json
     $ export GRPC_XDS_BOOTSTRAP=$PWD/xds.json
 
-With -format=envoy, it is for an Envoy that gets a cluster for each service.
+With -format=envoy, the file is for a standalone Envoy, which gets a cluster
+for each service.
 ",
     flags: &[
         Flag::text(
             "admin-bind",
-            "With -format=envoy: the admin address; localhost:19000.",
+            "With -format=envoy: Envoy's admin address; localhost:19000 by default.",
         ),
-        Flag::text("format", "grpc (the default) or envoy."),
+        Flag::text(
+            "format",
+            "The kind of client that the file is for: grpc (the default) or envoy.",
+        ),
         link::ADDRESS,
         link::CA_FILE,
         link::CLIENT_CERT,
         link::CLIENT_KEY,
         Flag::text(
             "id",
-            "The client's name in the agent's log and in `why xds`.",
+            "The client's name in the agent's log and in `why xds`; grpc-client or edge-envoy by \
+             default.",
         ),
         Flag::text("out", "The file to write, instead of the standard output."),
         Flag::list(
@@ -60,8 +71,11 @@ pub const WHY: Command = Command {
     name: "why xds",
     synopsis: "Shows whether Envoy and gRPC clients accept their configuration",
     help: "
-Lists the xDS clients of this agent. It exits with 2 if one has rejected its
-configuration, or still waits for it.
+Lists the xDS clients of this agent, such as Envoy proxies and gRPC
+applications. The command exits with 2 if a client has rejected its
+configuration, or is still waiting for it.
+
+    $ {program} why xds
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(why),

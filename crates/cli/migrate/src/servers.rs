@@ -33,7 +33,8 @@ pub(crate) const STOP_FLAG: Flag = Flag::text(
 );
 pub(crate) const STOPPED_FLAG: Flag = Flag::list(
     "stopped",
-    "Name of a Consul server whose machine you have switched off, so that it cannot answer.",
+    "The name of a Consul server whose machine you have switched off, so that it cannot answer; \
+     may be repeated.",
 );
 pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
     "server-addr",

@@ -14,10 +14,11 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Prints the completions for a shell",
     arguments: "bash | zsh | fish",
     help: "
-Prints a script that lets a shell complete commands and flags. The packages
-install these scripts.
+Prints a script that lets a shell complete commands and flags. If you
+installed Tribune from a package, the scripts are already in place.
 
     $ eval \"$({program} completion bash)\"
+    $ {program} completion fish > ~/.config/fish/completions/tribune.fish
 ",
     run: Run::Flags(run),
     ..Command::LOCAL

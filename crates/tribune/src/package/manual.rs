@@ -93,7 +93,7 @@ fn option_items(command: &Command) -> Vec<String> {
     let own_flags = command.own_flags();
     let mut items = Vec::new();
     for flag in own_flags.iter().chain(command.api_flags()) {
-        items.push(list_item(&help::spelling(flag), flag.help));
+        items.push(list_item(&help::spelling(flag), &flag.description()));
     }
     items
 }

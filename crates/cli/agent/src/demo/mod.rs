@@ -32,12 +32,13 @@ pub const COMMAND: Command = Command {
     name: "demo",
     synopsis: "Runs an agent with sample services, traffic and keys",
     help: "
-Runs an agent in memory with a few small web servers that call each other
-through the mesh. One is a canary, and one fails now and then. There are also
-intentions, a load balancer, a prepared query, and keys with a history.
+Runs an in-memory agent with a few small web servers that call each other
+through the mesh. One of them is a canary, and another fails now and then. The
+demo also sets up intentions, a load balancer, a prepared query, and keys with
+a history.
 
-The demo prints the address of the web UI and commands to try. Everything
-stops when you interrupt it. It takes the same options as the agent, but logs
+The demo prints the address of the web UI and some commands to try. Everything
+stops when you interrupt it. It accepts the same flags as the agent, but logs
 only errors unless you set -log-level.
 
     $ {program} demo

@@ -39,20 +39,24 @@ const PORT_WAIT_AT_RELOAD: Duration = ENDING_TIME_OPTIONAL;
 
 pub const COMMAND: Command = Command {
     name: "lb",
-    synopsis: "Balances the requests for a service over its instances",
+    synopsis: "Runs a load balancer for one service or many",
     help: "
-Listens on an address, and passes each request on to an instance of a service
-whose checks pass. It follows the catalog: instances come and go without a
-lost request. Without a reachable agent it uses the last known instances.
-With -routes-from-tags, it serves each service with a Fabio or Traefik tag.
-`{program} lb routes` lists these routes, and `{program} why url` explains one.
-SIGHUP reloads the certificates and the files of -config-file.
+Runs a load balancer that forwards each request to a healthy instance of a
+service. It follows the catalog, so instances can come and go without losing a
+request. While the agent is unreachable, it uses the last known instances.
 
     $ {program} lb -service=web -listen=:8080
     $ {program} lb -service=api -tag=v2 -policy=least_requests -listen=:9000
     $ {program} lb -service=db -protocol=tcp -listen=127.0.0.1:5432
+
+With -routes-from-tags, it serves every service that has a Fabio or Traefik
+tag. `{program} lb routes` lists these routes, and `{program} why url` explains
+which one a request takes.
+
     $ {program} lb -routes-from-tags -listen=:80 -allowed-host='*.example.org'
     $ {program} lb -config-file=front-door.hcl
+
+Send SIGHUP to reload the certificates and the configuration files.
 ",
     flags: settings::FLAGS,
     word_rule: WordRule::TOLERATED,

@@ -15,18 +15,21 @@ pub const COMMAND: Command = Command {
     synopsis: "Lists the routes of a load balancer, with their origins and warnings",
     help: "
 Lists the routes of the agent's load balancers in the order in which they are
-tried, with the tag or setting that declares each. Then it lists what is wrong
-with any tag, and the certificates. For a separate `{program} lb`, give the
-address of its -status-listen.
+tried, each with the tag or setting that declares it. It also shows warnings
+about tags, and the certificates.
 
     $ {program} lb routes
+
+If the load balancer runs as a separate `{program} lb` process, pass its
+-status-listen address as -status-addr:
+
     $ {program} lb routes -search=shop -status-addr=127.0.0.1:9090
 ",
     flags: &[
         FORMAT_FLAG,
         Flag::text(
             "search",
-            "Only the routes and warnings that contain this text.",
+            "Show only the routes and warnings that contain this text.",
         ),
         STATUS_FLAG,
     ],
@@ -36,7 +39,8 @@ address of its -status-listen.
 
 pub(super) const STATUS_FLAG: Flag = Flag::text(
     "status-addr",
-    "Ask the -status-listen of a separate load balancer, not an agent.",
+    "The -status-listen address of a separate load balancer. By default, the command asks the \
+     agent.",
 );
 
 const NO_TABLES: &str = "this address has no tables of routes: it is not the HTTP port of an agent \

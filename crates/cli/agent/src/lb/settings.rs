@@ -11,76 +11,87 @@ use tribune_sorted::SortedMap;
 pub const FLAGS: &[Flag] = &[
     Flag::text(
         "access-log",
-        "A file for the access log; - for the standard output.",
+        "Write an access log to this file, or to standard output if the value is -.",
     ),
-    Flag::text("access-log-format", "text (the default) or json."),
+    Flag::text(
+        "access-log-format",
+        "The format of the access log: text (the default) or json.",
+    ),
     Flag::bool(
         "acme-accept-terms",
-        "Order certificates, and accept the terms of the CA.",
+        "Accept the terms of the ACME certificate authority, and get certificates from it \
+         automatically.",
     ),
     Flag::text(
         "acme-ca-file",
-        "The CA certificates for -acme-directory; by default the system's.",
+        "The CA certificates with which to verify the server at -acme-directory; the system's by \
+         default.",
     ),
     Flag::text(
         "acme-challenge",
-        "http-01 or tls-alpn-01; by default either.",
+        "How to prove control of a host name: http-01 or tls-alpn-01. By default, either is used.",
     ),
     Flag::text(
         "acme-directory",
-        "The URL of the CA; Let's Encrypt by default.",
+        "The directory URL of the ACME certificate authority; Let's Encrypt by default.",
     ),
     Flag::text(
         "acme-email",
-        "The contact address of the account at the CA.",
+        "The contact e-mail address for your ACME account.",
     ),
     Flag::list(
         "allowed-auth-url",
-        "A server that tags may use for forward authentication.",
+        "A server that tags may use for forward authentication; may be repeated.",
     ),
     Flag::list(
         "allowed-host",
-        "A host that tags may claim, such as *.example.org or SERVICE=HOST.",
+        "A host name that services may claim in their tags, such as *.example.org. Write \
+         SERVICE=HOST to allow it for one service; may be repeated.",
     ),
     Flag::list(
         "allowed-user-file",
-        "A file of users that tags may use for basic authentication.",
+        "A file of users that tags may use for basic authentication; may be repeated.",
     ),
     Flag::text(
         "cert-file",
-        "A certificate (PEM): clients connect by TLS, with -key-file.",
+        "Serve TLS with the certificate in this PEM file. Requires -key-file.",
     ),
     Flag::text(
         "certificate-dir",
-        "A directory of certificates, which are chosen by name.",
+        "A directory of certificates. Each client gets the one for the host name that it asks for.",
     ),
     Flag::text(
         "client-ca-file",
-        "The CA certificates for the certificates of clients.",
+        "The CA certificates with which to verify client certificates.",
     ),
     Flag::text(
         "client-certificates",
-        "optional or required; by default only some routes ask.",
+        "Ask every client for a certificate: optional or required. By default, only the hosts of \
+         routes that need a certificate ask for one.",
     ),
     Flag::list(
         "config-file",
-        "A file or directory with load_balancer blocks; flags override it.",
+        "A file or directory with load_balancer blocks; may be repeated. Flags override its \
+         settings.",
     ),
     Flag::text(
         "connect-timeout",
-        "How long an instance may take to connect; 1s by default.",
+        "How long to wait for a connection to an instance; 1s by default.",
     ),
     Flag::text(
         "continue-timeout",
-        "How long an instance may ignore Expect; 5s by default.",
+        "How long to wait for an instance to answer `Expect: 100-continue` before asking the \
+         client for the body; 5s by default.",
     ),
     Flag::text(
         "dead-peer-timeout",
-        "When a silent machine counts as dead; 60s by default.",
+        "Close a connection if the other machine acknowledges nothing for this long; 60s by \
+         default.",
     ),
     Flag::text(
         "discard-timeout",
-        "How long to keep reading an answered upload; 30s by default.",
+        "How long to keep reading a request's body after the response has been sent; 30s by \
+         default.",
     ),
     Flag::text(
         "drain-timeout",
@@ -92,19 +103,22 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "filter",
-        "Only instances for which this filter expression is true.",
+        "Use only the instances that match this filter expression.",
     ),
     Flag::text(
         "half-close-timeout",
-        "How long a half-closed client waits; 30s by default.",
+        "How long an HTTP/1 client that has closed its side of the connection may wait for more of \
+         the response; 30s by default.",
     ),
     Flag::text(
         "handshake-timeout",
-        "The time to begin TLS or HTTP/2; 10s by default.",
+        "How long a client's TLS handshake, or the start of HTTP/2 with an instance, may take; 10s \
+         by default.",
     ),
     Flag::text(
         "hash-on",
-        "client, header:NAME or cookie:NAME, for -policy=hash.",
+        "What -policy=hash uses to choose an instance: client for the client's address, \
+         header:NAME or cookie:NAME.",
     ),
     Flag::text(
         "idle-timeout",
@@ -112,84 +126,97 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "instance-ca-file",
-        "The CA certificates for -instance-tls; by default the system's.",
+        "The CA certificates with which to verify instances under -instance-tls; the system's by \
+         default.",
     ),
     Flag::text(
         "instance-idle-timeout",
-        "How long an idle connection is reused; 4s by default.",
+        "How long an idle connection to an instance is kept for reuse; 4s by default.",
     ),
     Flag::text(
         "instance-server-name",
-        "The name in the certificates of instances.",
+        "The name to expect in the certificates of instances; the instance's address by default.",
     ),
     Flag::bool(
         "instance-skip-verify",
-        "Accept any certificate of an instance.",
+        "Do not verify the certificates of instances.",
     ),
     Flag::bool("instance-tls", "Connect to the instances over TLS."),
-    Flag::text("key-file", "The key of -cert-file (PEM)."),
+    Flag::text("key-file", "The private key for -cert-file, as a PEM file."),
     Flag::text(
         "listen",
-        "The address for clients, such as :8080 or 127.0.0.1:8080.",
+        "The address to listen on, such as :8080 or 127.0.0.1:8080.",
     ),
-    Flag::text("listen-https", "The address for HTTPS, such as :443."),
+    Flag::text(
+        "listen-https",
+        "The address to listen on for HTTPS, such as :443.",
+    ),
     Flag::uint(
         "max-connections",
-        "Maximum connections and HTTP/2 requests; 10000 by default.",
+        "The limit on client connections and HTTP/2 requests together, for each listener; 10000 by \
+         default.",
     ),
     Flag::uint(
         "max-header-bytes",
-        "Maximum size of a message's head; 65536 by default.",
+        "The size limit for the headers of a request or response; 65536 by default.",
     ),
     Flag::uint(
         "max-headers",
-        "Maximum headers in a message of HTTP/1.1; 100 by default.",
+        "The limit on the number of headers in an HTTP/1.1 request or response; 100 by default.",
     ),
     Flag::uint(
         "max-requests",
-        "Maximum concurrent requests per instance; 1024 by default.",
+        "The limit on concurrent requests to one instance; 1024 by default.",
     ),
     Flag::uint(
         "max-retry-bytes",
-        "Maximum size of a body that is retried; 65536 by default.",
+        "The size of the largest request body that can be retried; 65536 by default.",
     ),
     Flag::uint(
         "max-streams",
-        "Maximum requests on one HTTP/2 connection; 1024 by default.",
+        "The limit on concurrent requests on one HTTP/2 connection; 1024 by default.",
     ),
     Flag::text(
         "mesh-service",
-        "The balancer's own name for calls into the mesh.",
+        "The service name under which the load balancer calls services in the mesh.",
     ),
     Flag::text(
         "otlp-endpoint",
-        "The URL of a collector for traces, by OTLP over HTTP.",
+        "Send traces to the OpenTelemetry collector at this URL, using OTLP over HTTP.",
     ),
     Flag::text(
         "policy",
-        "round_robin (the default), least_requests or hash.",
+        "How to choose an instance: round_robin (the default), least_requests or hash.",
     ),
     Flag::text(
         "prefer",
-        "any (the default), or the same region, zone or node.",
+        "Prefer nearby instances: those in the same region, zone or node. The default, any, has no \
+         preference.",
     ),
-    Flag::text("protocol", "http (the default) or tcp."),
+    Flag::text(
+        "protocol",
+        "The protocol of the service: http (the default) or tcp.",
+    ),
     Flag::list(
         "proxy-protocol-from",
-        "A network whose connections use the PROXY protocol.",
+        "A network whose connections start with a PROXY protocol header; may be repeated.",
     ),
     Flag::uint(
         "public-https-port",
-        "The port for redirects to HTTPS, if clients see another one.",
+        "The port to use in redirects to HTTPS, if clients connect to a different port than \
+         -listen-https.",
     ),
     Flag::bool(
         "redirect-to-https",
-        "Redirect the requests at -listen to HTTPS.",
+        "Redirect requests that arrive at -listen to HTTPS.",
     ),
-    Flag::bool("request-id", "Give each request an X-Request-Id."),
+    Flag::bool(
+        "request-id",
+        "Add an X-Request-Id header to each request and response.",
+    ),
     Flag::text(
         "request-timeout",
-        "The time for a response with its retries; none by default.",
+        "How long the whole response may take, including retries; no limit by default.",
     ),
     Flag::text(
         "response-timeout",
@@ -205,36 +232,40 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "send-timeout",
-        "How long a client may read nothing; no limit by default.",
+        "Disconnect a client that reads nothing for this long; no limit by default.",
     ),
     Flag::text(
         "service",
-        "The name of the service; * for the one that the host names.",
+        "The service to forward requests to. With *, the request's host name selects the service.",
     ),
     Flag::text(
         "slow-start",
-        "How long a new instance takes to reach its full share.",
+        "How long a new instance takes to ramp up to its full share of requests. By default, it \
+         gets its full share at once.",
     ),
     Flag::text(
         "status-listen",
-        "Where to show the status, such as 127.0.0.1:8081.",
+        "The address at which to serve the load balancer's status, such as 127.0.0.1:8081.",
     ),
     Flag::uint(
         "stream-window-bytes",
-        "The window of an HTTP/2 stream; 262144 by default.",
+        "The flow control window of an HTTP/2 stream; 262144 by default.",
     ),
-    Flag::list("tag", "A tag that instances must have; may be repeated."),
+    Flag::list(
+        "tag",
+        "Use only the instances that have this tag; may be repeated.",
+    ),
     Flag::text(
         "trace-sample",
-        "The fraction of requests that is traced; 1 by default.",
+        "The fraction of requests to trace, from 0 to 1; 1 by default.",
     ),
     Flag::text(
         "traefik-default-rule",
-        "The rule of a Traefik router that has none.",
+        "The rule to use for a Traefik router whose tags give no rule.",
     ),
     Flag::bool(
         "traefik-enable-by-default",
-        "Read Traefik's tags without traefik.enable=true.",
+        "Read a service's Traefik tags even if it lacks traefik.enable=true.",
     ),
     Flag::text(
         "traefik-prefix",
@@ -242,11 +273,13 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::list(
         "traefik-shared-from",
-        "A service whose Traefik definitions others may use.",
+        "A service whose Traefik definitions, such as middlewares, other services may use; may be \
+         repeated.",
     ),
     Flag::list(
         "trusted-proxy",
-        "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8.",
+        "A network of proxies whose X-Forwarded-For header is trusted, such as 10.0.0.0/8; may be \
+         repeated.",
     ),
 ];
 

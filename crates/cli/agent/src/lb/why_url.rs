@@ -15,26 +15,33 @@ pub const COMMAND: Command = Command {
     synopsis: "Explains what a load balancer would do with a request",
     arguments: "[options] URL",
     help: "
-Shows the route that a request would take and where it comes from, each step,
-the instances, and why other routes for the host lose. It sends no request.
-Exits 1 if the request would be refused, or find no valid certificate, no
-route or no instance.
-For a separate `{program} lb`, give the address of its -status-listen.
+Shows what a load balancer would do with a request, without sending one. The
+output has the matching route and where it is declared, each step that the
+request goes through, and the instances. It also explains why the host's other
+routes do not apply.
 
     $ {program} why url https://shop.example.org/cart
     $ {program} why url -method=POST -client=10.0.0.7 http://example.org/admin
+
+If the load balancer runs as a separate `{program} lb` process, pass its
+-status-listen address as -status-addr:
+
     $ {program} why url -status-addr=127.0.0.1:9090 tcp://example.org:5432
+
+The command exits with 1 if the request would be refused, or if there is no
+valid certificate, route or instance for it.
 ",
     flags: &[
         Flag::text("client", "The IP address of the client."),
         FORMAT_FLAG,
         Flag::list(
             "header",
-            "A header of the request, as NAME: VALUE; may be repeated.",
+            "A header of the request, as `NAME: VALUE`; may be repeated.",
         ),
         Flag::text(
             "listener",
-            "The name of the listener; by default the one for the URL.",
+            "The name of the listener that receives the request; by default the one that matches \
+             the URL.",
         ),
         Flag::text("method", "The method of the request; GET by default."),
         STATUS_FLAG,

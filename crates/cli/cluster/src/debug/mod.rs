@@ -26,12 +26,15 @@ pub const COMMAND: Command = Command {
     name: "debug",
     synopsis: "Collects metrics, logs and profiles in an archive",
     help: "
-Watches an agent for a while, and writes its metrics, its log, its profiles,
-its routes and its configuration without secrets to one archive. The log
-contains the names of keys and services. Profiles need enable_debug. Ctrl-C
-stops early and keeps what was captured.
+Records an agent's metrics, log and profiles for a while, and writes them to
+an archive with its routes and its configuration. Press Ctrl-C to stop early
+and keep what has been captured.
 
     $ {program} debug -duration=1m
+
+Secrets are removed from the configuration, but the log contains the names of
+keys and services. Profiles are captured only if the agent has enable_debug
+set.
 ",
     flags: &[
         Flag::bool(
@@ -40,7 +43,8 @@ stops early and keeps what was captured.
         ),
         Flag::list(
             "capture",
-            "Only these: agent, host, members, metrics, logs or pprof.",
+            "Capture only this: agent, host, members, metrics, logs or pprof; may be repeated. By \
+             default, everything is captured.",
         ),
         Flag::text(
             "duration",
@@ -50,7 +54,11 @@ stops early and keeps what was captured.
             "interval",
             "The time between profiles: at least 5s, and 30s by default.",
         ),
-        Flag::text("output", "The name of the archive, without .tar.gz."),
+        Flag::text(
+            "output",
+            "The name of the archive, without .tar.gz. By default, the name contains the current \
+             time.",
+        ),
     ],
     word_rule: WordRule::CountedByCommand,
     run: Run::Flags(run),

@@ -12,10 +12,10 @@ use crate::members::build;
 
 pub const COMMAND: Command = Command {
     name: "operator autopilot",
-    synopsis: "Shows the health of servers, and when they vote",
+    synopsis: "Shows server health and manages autopilot",
     help: "
-Shows the health of the servers. Shows and changes the settings for their
-votes, and for the removal of those that are gone.
+Shows the health of the servers, and manages autopilot. Autopilot lets a new
+server vote once it is stable, and removes dead servers.
 
     $ {program} operator autopilot state
     $ {program} operator autopilot get-config
@@ -26,7 +26,7 @@ votes, and for the removal of those that are gone.
 
 pub const GET_CONFIG: Command = Command {
     name: "operator autopilot get-config",
-    synopsis: "Shows the settings",
+    synopsis: "Shows the autopilot settings",
     help: "
 Shows the settings of autopilot, which all servers share.
 
@@ -39,7 +39,7 @@ Shows the settings of autopilot, which all servers share.
 
 pub const SET_CONFIG: Command = Command {
     name: "operator autopilot set-config",
-    synopsis: "Changes the settings",
+    synopsis: "Changes the autopilot settings",
     help: "
 Changes settings of autopilot. Settings that you omit are left unchanged.
 
@@ -48,23 +48,27 @@ Changes settings of autopilot. Settings that you omit are left unchanged.
     flags: &[
         Flag::bool(
             "cleanup-dead-servers",
-            "Remove servers that are gone and have a replacement.",
+            "Remove dead servers once others have replaced them. A new cluster starts with true.",
         ),
         Flag::text(
             "last-contact-threshold",
-            "A server that is silent for longer is unhealthy.",
+            "How long a server may be out of contact before it counts as unhealthy. A new cluster \
+             starts with 200ms.",
         ),
         Flag::count(
             "max-trailing-logs",
-            "How many log entries a healthy server may lag.",
+            "How many log entries a server may lag behind before it counts as unhealthy. A new \
+             cluster starts with 250.",
         ),
         Flag::count(
             "min-quorum",
-            "The minimum number of running voters to keep.",
+            "The minimum number of running voters to keep. A new cluster starts with 0, which \
+             stands for 3 or bootstrap_expect.",
         ),
         Flag::text(
             "server-stabilization-time",
-            "How long a server must be healthy before it votes.",
+            "How long a new server must be healthy before it may vote. A new cluster starts with \
+             10s.",
         ),
         Flag::text(
             "redundancy-zone-tag",
@@ -88,7 +92,8 @@ pub const STATE: Command = Command {
     name: "operator autopilot state",
     synopsis: "Shows the health of the servers",
     help: "
-Shows how many servers may fail, and the health and role of each.
+Shows the health and role of each server, and how many servers can fail
+without an outage.
 
     $ {program} operator autopilot state
 ",

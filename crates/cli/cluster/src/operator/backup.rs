@@ -9,9 +9,9 @@ pub const COMMAND: Command = Command {
     name: "operator backup",
     synopsis: "Shows the last scheduled backup",
     help: "
-Shows when the last scheduled backup succeeded. The exit code is 2 if there is
-none or it is late, so that a check can run this command. To take a backup
-now, use `{program} snapshot save`.
+Shows when the last scheduled backup succeeded. The command exits with 2 if
+there is no backup or the next one is overdue, so you can use it as a health
+check. To take a backup now, run `{program} snapshot save`.
 
     $ {program} operator backup
 ",

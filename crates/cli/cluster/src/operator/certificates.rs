@@ -10,9 +10,9 @@ pub const COMMAND: Command = Command {
     name: "operator certificates",
     synopsis: "Shows when certificates expire",
     help: "
-Shows each certificate that the agent uses, and the other nodes that have one
-that expires soon. A server also shows the roots of the built-in CA, and marks
-the one that signs.
+Shows when each of the agent's certificates expires, and lists other nodes
+whose certificates expire soon. On a server, it also shows the root
+certificates of the built-in CA, and marks the active one.
 
     $ {program} operator certificates
 ",
@@ -20,7 +20,8 @@ the one that signs.
         FORMAT_FLAG,
         Flag::bool(
             "rotate",
-            "First replace the root of the built-in CA, which signs for auto_encrypt.",
+            "First replace the root certificate of the built-in CA, which signs the certificates \
+             for auto_encrypt.",
         ),
     ],
     word_rule: WordRule::TOLERATED,

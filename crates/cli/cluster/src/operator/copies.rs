@@ -17,17 +17,24 @@ use tribune_client::raw;
 
 pub const COPIES: Command = Command {
     name: "operator copies",
-    synopsis: "Shows and settles the differences of copies",
+    synopsis: "Shows and resolves replication conflicts",
     arguments: "[options] [NAME...]",
     help: "
-After a restore or a promotion, a datacenter may have tokens, entries or keys
-that their source lacks. It keeps them until you decide. Without -keep, this
-shows them for all datacenters, and exits with 2 if there are any. With -keep,
-it settles the rows of one datacenter: all, or the ones that you name. '*'
-names each of them, for the cases in which the command asks for names.
-A token whose revocation is pending is shown too, but needs no decision.
+Shows and resolves conflicts in replicated data. After a restore or a
+promotion, a datacenter's replica may have tokens, configuration entries or
+keys that differ from its source. The replica keeps them until you decide
+which side is right.
+
+Without -keep, the command lists the conflicts of all datacenters, and exits
+with 2 if there are any. It also lists tokens whose revocation is pending,
+which need no decision.
 
     $ {program} operator copies
+
+With -keep, the command resolves the conflicts of one datacenter: all of them,
+or those that you name. If it asks you for names and you mean all conflicts,
+pass `'*'`.
+
     $ {program} operator copies -datacenter=west -keep=copy
     $ {program} operator copies -datacenter=west -keep=source key/app/color
 ",
@@ -35,7 +42,8 @@ A token whose revocation is pending is shown too, but needs no decision.
         FORMAT_FLAG,
         Flag::text(
             "keep",
-            "Which side is right: copy or source. The other one is changed.",
+            "Which side to keep: copy for the replica, or source. The other side is changed to \
+             match.",
         ),
     ],
     run: Run::Flags(copies),
@@ -47,19 +55,22 @@ pub const PROMOTE: Command = Command {
     synopsis: "Makes another datacenter the primary",
     arguments: "[options] DATACENTER",
     help: "
-Moves the tokens, policies and mesh entries to another datacenter, as planned
-or after the primary is lost. The others follow by themselves. It refuses a
-datacenter that lags behind another, or has only some of the tokens.
+Makes another datacenter the primary, which is the source of tokens, policies
+and the mesh's configuration entries. Use it for a planned switch, or after
+the primary is lost. The other datacenters follow automatically.
 
     $ {program} operator promote -dry-run west
     $ {program} operator promote west
+
+The command refuses a datacenter that lags behind another one, or that has
+only some of the tokens.
 ",
     flags: &[
         Flag::bool(
             "dry-run",
             "Only show what prevents the promotion, and what would be missing.",
         ),
-        Flag::bool("force", "Promote it even if the checks fail."),
+        Flag::bool("force", "Promote the datacenter even if the checks fail."),
         FORMAT_FLAG,
     ],
     run: Run::Flags(promote),

@@ -19,7 +19,9 @@ pub const LIST: Command = Command {
     synopsis: "Shows the health and lag of all datacenters",
     help: "
 Shows each datacenter with its servers and round-trip time, and how far its
-copies of tokens, mesh entries and keys lag behind.
+replication of tokens, configuration entries and keys lags behind.
+
+    $ {program} operator datacenters
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(list),
@@ -31,8 +33,9 @@ pub const REMOVE: Command = Command {
     synopsis: "Removes a datacenter that is gone for good",
     arguments: "[options] NAME",
     help: "
-Makes all datacenters forget one whose servers have all failed. Also remove
-them from retry_join_wan. A server that starts again joins again.
+Makes all datacenters forget a datacenter whose servers have all failed.
+Remove those servers from retry_join_wan as well. If one of them starts again,
+it rejoins.
 
     $ {program} operator remove-datacenter west
 ",
@@ -45,9 +48,10 @@ pub const WHY: Command = Command {
     synopsis: "Tests the links to another datacenter",
     arguments: "[options] NAME",
     help: "
-Tests what two datacenters need of each other, in both directions: gossip, the
-server port, the TLS name, the gossip key, the primary datacenter, your token
-and replication. It names each broken link, and then exits with 2.
+Tests the connection to another datacenter in both directions. The tests cover
+gossip, the server port, the TLS name, the gossip key, the primary datacenter,
+your token and replication. The command reports each test that fails, and
+exits with 2 if any does.
 
     $ {program} why datacenter west
 ",

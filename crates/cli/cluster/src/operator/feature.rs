@@ -15,8 +15,9 @@ pub const COMMAND: Command = Command {
     synopsis: "Shows and sets the feature gates",
     arguments: "<subcommand> [options]",
     help: "
-Shows and sets feature gates: switches for experimental features of Consul's
-service mesh. They are stored, and have no effect here.
+Shows and sets feature gates, which switch on experimental features of
+Consul's service mesh. Tribune stores them for compatibility, but they have no
+effect.
 
     $ {program} operator feature list
     $ {program} operator feature set consul-ai enabled
@@ -58,15 +59,15 @@ pub const SET: Command = Command {
     synopsis: "Sets a feature gate",
     arguments: "[options] <name> <enabled|disabled>",
     help: "
-Sets a feature gate for all servers. With -cas it fails if somebody else has
-set one since its index was read.
+Enables or disables a feature gate for all servers.
 
     $ {program} operator feature set consul-ai enabled
 ",
     flags: &[
         Flag::text(
             "cas",
-            "Only if the policy index of the gates is this one; 0 for any.",
+            "Set the gate only if the policy index of the feature gates still has this value. The \
+             default, 0, skips this check.",
         ),
         FORMAT_FLAG,
     ],

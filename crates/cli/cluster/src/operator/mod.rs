@@ -28,10 +28,10 @@ Shows and manages the servers of the cluster.
 
 pub const RAFT: Command = Command {
     name: "operator raft",
-    synopsis: "Shows and changes the servers and their votes",
+    synopsis: "Shows and changes the Raft peers",
     help: "
-Shows the servers of the cluster, their votes and their logs. Transfers
-leadership and removes servers.
+Manages the servers that take part in Raft, the protocol with which they elect
+a leader and agree on data.
 
     $ {program} operator raft list-peers
     $ {program} operator raft transfer-leader

@@ -10,12 +10,15 @@ pub const COMMAND: Command = Command {
     name: "operator mode",
     synopsis: "Shows or changes whether the cluster accepts writes",
     help: "
-Shows whether the cluster serves or is in standby, and which servers Consul's
-agents use. `{program} migrate` changes the mode during a move. With -set you
-change it yourself, and no data is moved. So -set=serving is refused if Consul
-may have newer data.
+Shows whether the cluster is serving or in standby, and which servers Consul's
+agents use. `{program} migrate` normally changes the mode for you during a
+migration.
 
     $ {program} operator mode
+
+With -set, you change the mode yourself. That moves no data, so the command
+refuses -set=serving if Consul may have newer data.
+
     $ {program} operator mode -set=serving
 ",
     flags: &[
@@ -27,7 +30,7 @@ may have newer data.
         ),
         Flag::list(
             "stopped",
-            "With -set: one of Consul's servers that you have stopped.",
+            "With -set: the name of a Consul server that you have stopped; may be repeated.",
         ),
         Flag::bool(
             "force",

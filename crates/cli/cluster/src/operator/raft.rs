@@ -8,15 +8,18 @@ pub const REMOVE_PEER: Command = Command {
     name: "operator raft remove-peer",
     synopsis: "Removes a server from the cluster",
     help: "
-Removes a server from the cluster permanently. If it is still running, it gets
-no new data. It can come back only with an empty data directory. For a server
-that is gone and may return, use force-leave.
+Removes a server from the cluster permanently. If the server is still running,
+it gets no new data, and it can come back only with an empty data directory.
+For a failed server that may return, use `{program} force-leave` instead.
 
     $ {program} operator raft remove-peer -address=10.0.0.3:8300
 ",
     flags: &[
         Flag::text("address", "The address of the server, with its port."),
-        Flag::text("id", "The id of the server's node."),
+        Flag::text(
+            "id",
+            "The node ID of the server, as an alternative to -address.",
+        ),
     ],
     run: Run::Flags(remove_peer),
     ..Command::FOR_SERVERS
@@ -26,8 +29,8 @@ pub const TRANSFER_LEADER: Command = Command {
     name: "operator raft transfer-leader",
     synopsis: "Transfers leadership to another server",
     help: "
-Transfers leadership to another server, without an election timeout: for
-example before work on the leader's machine.
+Hands leadership to another server without waiting for an election timeout.
+Run this before you do maintenance on the leader's machine.
 
     $ {program} operator raft transfer-leader
 ",
@@ -84,8 +87,8 @@ pub const LIST_PEERS: Command = Command {
     name: "operator raft list-peers",
     synopsis: "Lists the servers of the cluster",
     help: "
-Lists the servers of the cluster, whether each has a vote, and how far its log
-is behind. Without a leader, use -stale.
+Lists the servers of the cluster, whether each is a voter, and how far its log
+lags behind. If the cluster has no leader, add -stale.
 
     $ {program} operator raft list-peers
 ",

@@ -13,12 +13,16 @@ pub const COMMAND: Command = Command {
     synopsis: "Lets a reinstalled client agent use its old name",
     arguments: "[options] NODE",
     help: "
-For a cluster created with setup. Deletes the token of a node, and removes its
+Lets a reinstalled client agent rejoin under its old name, in a cluster that
+was created with `{program} setup`. The command deletes the node's token,
 services, checks and sessions. The next agent with that name gets a new token.
 
     $ {program} operator readmit web-1
 ",
-    flags: &[Flag::bool("force", "Do it even if the node seems to work.")],
+    flags: &[Flag::bool(
+        "force",
+        "Readmit the node even if it still seems to be running.",
+    )],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };

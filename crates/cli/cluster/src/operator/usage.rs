@@ -8,9 +8,9 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 
 pub const COMMAND: Command = Command {
     name: "operator usage",
-    synopsis: "Shows how much is in the catalog",
+    synopsis: "Shows the size of the catalog",
     help: "
-Shows how much is in the catalog.
+Shows how many nodes, services and instances the catalog holds.
 
     $ {program} operator usage instances
 ",
@@ -29,9 +29,12 @@ unless it is a server, a proxy or a gateway.
     flags: &[
         Flag::bool(
             "all-datacenters",
-            "Has no effect: only one datacenter can be asked.",
+            "Has no effect: the command counts one datacenter at a time.",
         ),
-        Flag::bool("billable", "Show only services and nodes."),
+        Flag::bool(
+            "billable",
+            "Show only the counts of billable services and of nodes.",
+        ),
         Flag::bool("connect", "Show only the instances of the service mesh."),
     ],
     word_rule: WordRule::TOLERATED,

@@ -5,10 +5,10 @@ use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
 
 pub const COMMAND: Command = Command {
     name: "keygen",
-    synopsis: "Generates a key for gossip",
+    synopsis: "Generates a gossip encryption key",
     help: "
-Prints a new random key for the setting encrypt, which all agents of a cluster
-share.
+Prints a new random key for encrypting gossip. Give all agents of a cluster
+the same key, in the `encrypt` setting.
 
     $ {program} keygen
 ",

@@ -11,15 +11,16 @@ pub const COMMAND: Command = Command {
     name: "keyring",
     synopsis: "Lists and changes the gossip keys",
     help: "
-Lists and changes the gossip keys on all agents. To change the key without
-downtime, install the new one, use it, and remove the old one.
+Lists and changes the gossip encryption keys on all agents. To rotate the key
+without downtime, install the new key, use it, and then remove the old one.
 
-    $ {program} keyring -install=NEW
-    $ {program} keyring -use=NEW
-    $ {program} keyring -remove=OLD
+    $ {program} keyring -list
+    $ {program} keyring -install=\"$NEW_KEY\"
+    $ {program} keyring -use=\"$NEW_KEY\"
+    $ {program} keyring -remove=\"$OLD_KEY\"
 
 The exit code is 1 unless all live agents report success. -use and -remove
-change nothing unless every datacenter can follow.
+change nothing unless every datacenter can make the change.
 ",
     flags: &[
         Flag::text(
@@ -33,7 +34,7 @@ change nothing unless every datacenter can follow.
         Flag::bool("local-only", "List only the keys of this datacenter."),
         Flag::uint(
             "relay-factor",
-            "How many other agents relay each response, from 0 to 5.",
+            "How many other agents relay each response, from 0 (the default) to 5.",
         ),
     ],
     // An unexpected positional argument normally causes only a warning. If `-install`, `-use` or

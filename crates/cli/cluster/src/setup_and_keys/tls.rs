@@ -23,8 +23,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Creates a CA and certificates",
     arguments: "<subcommand> <subcommand> [options]",
     help: "
-Creates a CA and certificates for TLS between agents, and for HTTPS. For a new
-cluster, \"setup\" does all of this.
+Creates a certificate authority (CA) and certificates for TLS between agents,
+and for HTTPS. For a new cluster, `{program} setup` does all of this for you.
 
     $ {program} tls ca create
     $ {program} tls cert create -server
@@ -60,9 +60,9 @@ pub const CA_CREATE: Command = Command {
     name: "tls ca create",
     synopsis: "Creates a CA",
     help: "
-Writes the certificate and the key of a new CA into the working directory. All
-agents need the certificate. Whoever has the key can create a server
-certificate.
+Writes the certificate and the private key of a new CA into the working
+directory. All agents need the certificate. Keep the key secret, because
+anyone who has it can create a server certificate.
 
     $ {program} tls ca create
 ",
@@ -78,9 +78,12 @@ certificate.
         ),
         Flag::list(
             "additional-name-constraint",
-            "An additional domain for -name-constraint.",
+            "Another domain that -name-constraint allows; may be repeated.",
         ),
-        Flag::text("common-name", "Name of the CA."),
+        Flag::text(
+            "common-name",
+            "The common name of the CA. By default, a name with a random number is generated.",
+        ),
         Flag::text(
             "cluster-id",
             "Id of the cluster, for a SPIFFE URI in the certificate.",
@@ -95,8 +98,8 @@ pub const CERT_CREATE: Command = Command {
     name: "tls cert create",
     synopsis: "Creates a certificate",
     help: "
-Writes a certificate and its key into the working directory. Their names end
-with the first free number.
+Writes a certificate and its private key into the working directory. The file
+names are numbered, so existing certificates are not overwritten.
 
     $ {program} tls cert create -server -dc=dc1
     $ {program} tls cert create -client
@@ -106,7 +109,7 @@ with the first free number.
         Flag::bool("client", "Create the certificate of a client agent."),
         Flag::bool(
             "cli",
-            "Create the certificate of a command or another program.",
+            "Create a certificate for the command line or another API client.",
         ),
         Flag::text(
             "ca",
@@ -117,19 +120,22 @@ with the first free number.
             "days",
             "Days for which the certificate is valid; 365 by default.",
         ),
-        Flag::text("dc", "Datacenter; dc1 by default."),
+        Flag::text(
+            "dc",
+            "The datacenter that the certificate is for; dc1 by default.",
+        ),
         Flag::text("domain", "Domain of the cluster; consul by default."),
         Flag::text(
             "node",
-            "With -server: also be valid for NODE.server.DC.DOMAIN.",
+            "With -server: make the certificate also valid for NODE.server.DC.DOMAIN.",
         ),
         Flag::list(
             "additional-dnsname",
-            "An additional DNS name, besides localhost.",
+            "A DNS name to add to the certificate, besides localhost; may be repeated.",
         ),
         Flag::list(
             "additional-ipaddress",
-            "An additional address, besides 127.0.0.1.",
+            "An IP address to add to the certificate, besides 127.0.0.1; may be repeated.",
         ),
     ],
     word_rule: WordRule::TOLERATED,

@@ -10,20 +10,22 @@ use super::is_selected;
 
 pub const COMMAND: Command = Command {
     name: "snapshot diff",
-    synopsis: "Shows what differs between a file and the cluster",
+    synopsis: "Compares a snapshot with the cluster",
     arguments: "[options] FILE",
     help: "
-Lists what was deleted, added or changed since a file was saved: keys,
-sessions, the catalog, queries, access control, entries, intentions and
-settings, including the CA's. A restore undoes these changes. Secrets are
-compared, but not shown. Indexes, coordinates, the output of checks and old
-values of keys are not compared.
+Lists what has been added, changed or deleted since a snapshot was saved.
+These are the changes that a restore would undo.
 
     $ {program} snapshot diff -prefix=app/ backup.snap
+
+The comparison covers keys, sessions, the catalog, prepared queries, access
+control, configuration entries, intentions and settings, including the CA's.
+Secrets are compared, but not shown. Indexes, network coordinates, the output
+of checks and the history of keys are not compared.
 ",
     flags: &[Flag::text(
         "prefix",
-        "Compare only the keys that begin with this.",
+        "Compare only the keys with this prefix.",
     )],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS

@@ -15,11 +15,11 @@ use super::{is_selected, size};
 
 pub const COMMAND: Command = Command {
     name: "snapshot inspect",
-    synopsis: "Checks a file, and counts its records",
+    synopsis: "Verifies a snapshot, and counts its records",
     arguments: "[options] FILE",
     help: "
-Checks a file that Tribune or Consul has saved, and shows the number and the
-size of its records.
+Verifies a snapshot that Tribune or Consul has saved, and shows the number and
+the size of its records.
 
     $ {program} snapshot inspect backup.snap
     $ {program} snapshot inspect -kvdetails -kvdepth=1 backup.snap
@@ -36,7 +36,7 @@ size of its records.
         ),
         Flag::text(
             "kvfilter",
-            "With -kvdetails: only the keys that begin with this.",
+            "With -kvdetails: count only the keys with this prefix.",
         ),
     ],
     run: Run::Flags(inspect),
@@ -45,7 +45,7 @@ size of its records.
 
 pub const DECODE: Command = Command {
     name: "snapshot decode",
-    synopsis: "Prints the records of a file as JSON",
+    synopsis: "Prints the records of a snapshot as JSON",
     arguments: "FILE",
     help: "
 Prints one line of JSON for each record that a restore would import.

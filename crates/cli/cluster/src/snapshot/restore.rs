@@ -21,15 +21,17 @@ pub const COMMAND: Command = Command {
     synopsis: "Restores the state of the cluster from a file",
     arguments: "[options] FILE",
     help: "
-Replaces all data in the running cluster with the contents of a file that
-Tribune or Consul has saved. A damaged file changes nothing. A server first
-saves the current data. The tokens that you and the agents need keep working.
-If the file is from another datacenter that is running, the command warns, and
-asks for confirmation on a terminal.
+Replaces all data in the running cluster with a snapshot that Tribune or
+Consul has saved. Use -dry-run first to see what would change.
 
     $ {program} snapshot restore -dry-run backup.snap
     $ {program} snapshot restore backup.snap
     $ {program} snapshot restore -prefix=app/ backup.snap
+
+A server saves the current data before the restore, and a damaged file changes
+nothing. The tokens that you and the agents need keep working. If the snapshot
+comes from another datacenter that is running, the command warns you, and asks
+for confirmation on a terminal.
 ",
     flags: &[
         Flag::bool(
@@ -43,7 +45,8 @@ asks for confirmation on a terminal.
         ),
         Flag::text(
             "only",
-            "With acl: replace only tokens, policies, roles and auth methods.",
+            "Restore only one part of the snapshot. The value acl replaces only tokens, policies, \
+             roles and auth methods.",
         ),
         Flag::bool(
             "save",

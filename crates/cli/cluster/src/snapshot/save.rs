@@ -20,8 +20,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Saves the state of the cluster to a file",
     arguments: "[options] FILE",
     help: "
-Saves a point-in-time snapshot while the cluster keeps running. Only its owner
-can read the file. With -stale it also works without a leader.
+Saves a point-in-time snapshot while the cluster keeps running. Only the
+file's owner can read it. If the cluster has no leader, add -stale.
 
     $ {program} snapshot save backup.snap
     $ {program} snapshot save -format=consul for-consul.snap
@@ -33,12 +33,12 @@ can read the file. With -stale it also works without a leader.
         ),
         Flag::text(
             "consul-version",
-            "With -format=consul: the version that will restore the file, such as 1.8.7. What it \
-             cannot hold is left out and listed. The default is the newest.",
+            "With -format=consul: the version of Consul that will restore the file, such as 1.8.7; \
+             the newest by default. Data that this version cannot store is left out and listed.",
         ),
         Flag::text(
             "format",
-            "tribune (the default), or consul for a file that Consul restores.",
+            "The file format: tribune (the default), or consul for a file that Consul can restore.",
         ),
     ],
     run: Run::Flags(run),

@@ -16,14 +16,14 @@ pub const HISTORY: Command = Command {
     synopsis: "Lists who changed keys, when and why",
     arguments: "[options] KEY_OR_PREFIX",
     help: "
-Lists the versions of a key, or of the keys below a prefix, the newest first.
-The last column shows the flags, if any version has some.
+Lists the versions of a key, or of all keys below a prefix, newest first. If
+any version has flags, the last column shows them.
 
     $ {program} kv history app/port
     $ {program} kv history app/
 ",
     flags: &[
-        Flag::count("before", "List only versions with a lower index."),
+        Flag::count("before", "List only the versions from before this index."),
         FORMAT_FLAG,
         Flag::count(
             "limit",
@@ -50,7 +50,10 @@ Shows the last change of a key or a prefix, or all changes since an index.
         FORMAT_FLAG,
         Flag::count("index", "Compare with the keys as they were at this index."),
         RECURSE,
-        Flag::count("to", "Compare up to this index, instead of now."),
+        Flag::count(
+            "to",
+            "Compare with the keys as they were at this later index, instead of the current keys.",
+        ),
     ],
     word_rule: WordRule::FlagsAnywhere,
     run: Run::Flags(diff),

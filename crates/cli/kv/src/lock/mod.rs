@@ -34,8 +34,8 @@ pub const COMMAND: Command = Command {
     arguments: "[options] PREFIX PROGRAM...",
     help: "
 Waits for the lock PREFIX/.lock, runs a program, and releases the lock when
-the program exits. Signals are passed on to it. If the lock is lost, the
-program gets SIGTERM, and a second later SIGKILL.
+the program exits. Signals are forwarded to the program. If the lock is lost,
+the program gets SIGTERM, and SIGKILL a second later.
 
     $ {program} lock jobs/report ./report.sh
     $ {program} lock -n=3 -child-exit-code jobs/restart systemctl restart web
@@ -44,15 +44,22 @@ program gets SIGTERM, and a second later SIGKILL.
         Flag::bool("child-exit-code", "Exit with 2 if the program fails."),
         Flag::uint(
             "monitor-retry",
-            "Has no effect: errors are tolerated until the lock is in doubt.",
+            "Accepted for compatibility; it has no effect.",
         ),
-        Flag::text("n", "How many may hold the lock at a time; 1 by default."),
-        Flag::text("name", "The name of the session."),
+        Flag::text(
+            "n",
+            "How many programs may hold the lock at the same time; 1 by default.",
+        ),
+        Flag::text(
+            "name",
+            "The name of the session that holds the lock. By default, a name is generated.",
+        ),
         Flag::bool("pass-stdin", "Let the program read the standard input."),
         Flag::bool("shell", "Run the command with $SHELL; true by default."),
         Flag::text(
             "timeout",
-            "Give up if the lock is not free within this time, such as 30s.",
+            "Give up if the lock is not free within this time, such as 30s. By default, the \
+             command waits indefinitely.",
         ),
         Flag::text("try", "The same as -timeout."),
         Flag::bool("verbose", "Show each step."),

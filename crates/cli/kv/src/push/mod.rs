@@ -39,17 +39,21 @@ pub const PUSH_COMMAND: Command = Command {
     synopsis: "Writes a directory of files as keys, all or nothing",
     arguments: "[options] PREFIX DIR",
     help: "
-Makes the keys below a prefix match the files in a directory. It checks the
-syntax of JSON, YAML, TOML, properties and HCL files, shows the difference,
-asks for confirmation, and writes all keys at one index. Hidden files and held
-locks are left out.
-
-With -to or -percent, some nodes get the new values first. Each step waits for
-their reports and health checks, and a failure undoes the push. The last step
-writes the keys. It exits with 2 if a node does not have the new values.
+Makes the keys below a prefix match the files in a directory. The command
+checks the syntax of JSON, YAML, TOML, properties and HCL files, shows the
+differences, and asks for confirmation. It then writes all keys atomically.
+Hidden files and keys that are held as locks are skipped.
 
     $ {program} kv push -wait app/ ./app
+
+For a staged rollout, use -to or -percent, so that some nodes get the new
+values first. Each stage waits for those nodes to report success and pass
+their health checks. A failure rolls the push back. The keys themselves are
+written in the last stage.
+
     $ {program} kv push -percent=10,50,100 -wait app/ ./app
+
+The command exits with 2 if a node does not have the new values.
 ",
     flags: &[
         Flag::bool(
@@ -58,14 +62,15 @@ writes the keys. It exits with 2 if a node does not have the new values.
         ),
         Flag::bool(
             "all-datacenters",
-            "With -wait, also wait for the datacenters that copy the keys.",
+            "With -wait: also wait for the datacenters that replicate the keys.",
         ),
         Flag::bool("check", "Check the syntax of files; true by default."),
         Flag::bool("delete", "Delete the keys that have no file."),
         DRY_RUN,
         Flag::text(
             "hold",
-            "How long to wait between a step's reports and its health checks; 15s by default.",
+            "In a staged rollout, how long to wait after the nodes report success before looking \
+             at their health checks; 15s by default.",
         ),
         Flag::text(
             "percent",
@@ -74,12 +79,13 @@ writes the keys. It exits with 2 if a node does not have the new values.
         REASON,
         Flag::bool(
             "spread",
-            "Write one key for each value in a file of a known format.",
+            "Split each file of a known format into one key for each value in it.",
         ),
         TIMEOUT,
         Flag::text(
             "to",
-            "Roll out first to the nodes that match a filter, such as 'Meta.zone == \"a\"'.",
+            "Roll out first to the nodes that match this filter expression, such as `Meta.zone == \
+             \"a\"`.",
         ),
         WAIT,
         YES,

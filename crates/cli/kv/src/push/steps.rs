@@ -21,8 +21,9 @@ pub const COMMAND: Command = Command {
     synopsis: "Lists, follows or stops staged rollouts",
     arguments: "[options] [PREFIX]",
     help: "
-Lists the running and recently finished staged rollouts. The servers
-carry them out, so they continue without the command that started them.
+Lists the staged rollouts of `{program} kv push` that are running or have
+recently finished. The servers carry out a rollout, so it continues even if
+the command that started it exits.
 
     $ {program} kv steps
     $ {program} kv steps -wait app/
@@ -30,10 +31,10 @@ carry them out, so they continue without the command that started them.
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::bool("stop", "Stop and undo the push of the prefix."),
+        Flag::bool("stop", "Stop the rollout for the prefix, and roll it back."),
         Flag::bool(
             "wait",
-            "Follow the newest push of the prefix until it finishes.",
+            "Follow the newest rollout for the prefix until it finishes.",
         ),
     ],
     word_rule: WordRule::FlagsAnywhere,

@@ -21,20 +21,28 @@ pub const COMMAND: Command = Command {
     name: "sync",
     synopsis: "Keeps a directory or a file up to date from keys",
     help: "
-Keeps a directory in sync with the keys below a prefix, or a file rendered
-from a template over keys and services. New files replace the old ones only if
-the check accepts them. Then a command runs, or a process gets a signal. The
-result is reported for kv push -wait. In both commands, {} stands for the
-directory or file; do not quote it.
+Keeps a directory in sync with the keys below a prefix, with one file for each
+key:
 
     $ {program} sync -prefix=app/ -folder=/etc/app
+
+It can also render a file from a template that reads keys and services:
+
     $ {program} sync -template=nginx.conf.j2 -file=/etc/nginx/nginx.conf \\
         -check='nginx -t -c {}' -command='nginx -s reload'
+
+New files replace the old ones only if the -check command accepts them. After
+that, -command runs, or a process gets -signal. In both commands, {} stands
+for the directory or file; do not quote it. The result is reported to the
+servers, where `{program} kv push -wait` sees it.
 ",
     flags: &[
-        Flag::text("check", "A shell command that must accept the new files."),
+        Flag::text(
+            "check",
+            "A shell command that validates the new files. If it fails, the old files stay.",
+        ),
         Flag::text("command", "A shell command to run after a change."),
-        Flag::text("file", "The file that the template writes."),
+        Flag::text("file", "The file to render the template to."),
         Flag::text("folder", "The directory that gets one file for each key."),
         Flag::text(
             "interval",

@@ -37,26 +37,30 @@ pub const COMMAND: Command = Command {
     synopsis: "Runs a program with keys as environment variables",
     arguments: "[options] -- PROGRAM [ARGUMENTS]",
     help: "
-Starts a program with one variable for each key below a prefix: app/db/host
-becomes DB_HOST. When the keys change, it stops the program and starts it
-again. It passes signals on, and exits when the program does, with the same
-exit code.
+Starts a program with one environment variable for each key below a prefix.
+For example, with the prefix app/, the key app/db/host becomes DB_HOST. When
+the keys change, the program is restarted.
 
     $ {program} run -prefix=app/ -- ./server -port=8080
+
+Signals are forwarded to the program. When the program exits, the command
+exits with the same code.
 ",
     flags: &[
         Flag::list(
             "allow",
-            "Take this variable from a key, even if it is PATH or LD_*.",
+            "Let a key set this variable, even if it is a protected one such as PATH or \
+             LD_PRELOAD; may be repeated.",
         ),
         Flag::text(
             "interval",
             "The minimum time between two restarts; 1s by default.",
         ),
-        Flag::bool("once", "Keep the first values: never restart."),
+        Flag::bool("once", "Read the keys once, and never restart the program."),
         Flag::list(
             "prefix",
-            "The prefix of the keys. If repeated, the last one wins.",
+            "The prefix of the keys; may be repeated. If two prefixes set the same variable, the \
+             last one wins.",
         ),
         Flag::text(
             "signal",
@@ -64,7 +68,7 @@ exit code.
         ),
         Flag::text(
             "timeout",
-            "The time from SIGTERM to SIGKILL at a restart; 30s by default.",
+            "How long to wait after SIGTERM before sending SIGKILL at a restart; 30s by default.",
         ),
     ],
     word_rule: WordRule::Program,

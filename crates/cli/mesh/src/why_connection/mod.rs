@@ -27,12 +27,14 @@ pub const COMMAND: Command = Command {
     synopsis: "Explains why one service can or cannot call another",
     arguments: "[options] SOURCE DESTINATION",
     help: "
-Follows a call through the mesh: the upstream, the discovery chain, the
-healthy sidecars, their certificates and the intention. It stops at the first
-thing that fails, and then exits with 2. If the source has no sidecar, it goes
-on as for a load balancer whose mesh_service is the source.
+Checks each step of a call through the mesh: the upstream, the discovery
+chain, the healthy sidecars, their certificates and the intention. The command
+stops at the first step that fails, and exits with 2.
 
     $ {program} why connection web db
+
+If the source has no sidecar, the command treats it as a load balancer whose
+mesh_service is the source.
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(run),

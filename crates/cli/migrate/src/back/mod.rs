@@ -52,7 +52,7 @@ Consul. There are three steps:
 2. Start Consul's servers with that file. It makes them start empty and
    outside the gossip pool.
 3. Run the command without -prepare, and with one of those servers as
-   -http-addr. Writes fail for a short time, called the gap.
+   -http-addr. Writes fail for a short time during this step.
 
 If the command is interrupted, run it again to continue, or add -undo.
 
@@ -74,8 +74,9 @@ If the command is interrupted, run it again to continue, or add -undo.
         ),
         Flag::text(
             "gossip-port",
-            "With -prepare: a new, permanent gossip port for Consul's servers. No retry_join may \
-             name it. The default is the next port, from 8311 on, that no agent has used.",
+            "With -prepare: a new, permanent gossip port for Consul's servers. It must not appear \
+             in any agent's retry_join. The default is the next port, from 8311 on, that no agent \
+             has used.",
         ),
         Flag::bool(
             "prepare",
@@ -87,7 +88,8 @@ If the command is interrupted, run it again to continue, or add -undo.
         target::FLAG,
         Flag::bool(
             "undo",
-            "Abandon an unfinished return: stop Consul's servers, and let Tribune's serve again.",
+            "Cancel an unfinished rollback: stop Consul's servers, and let Tribune's servers serve \
+             again.",
         ),
     ],
     run: Run::Flags(run),

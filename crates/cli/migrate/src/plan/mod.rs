@@ -51,7 +51,7 @@ command exits with 2 if something must change before the move.
     flags: &[
         Flag::list(
             "consul-config",
-            "Configuration file or directory of a Consul server.",
+            "A configuration file or directory of one of Consul's servers; may be repeated.",
         ),
         Flag::text(
             "data-dir",

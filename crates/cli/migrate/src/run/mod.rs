@@ -48,9 +48,10 @@ pub const COMMAND: Command = Command {
     help: "
 Stops Consul's servers one by one, copies their data to Tribune's servers, and
 switches the agents over to those. Each step is verified before the next one
-begins. Writes fail for a short time, called the gap. -http-addr can name any
-Consul agent, but the HTTP API of Consul's leader must be reachable too. The
-token must be a management token.
+begins. Writes fail for a short time during the switch.
+
+-http-addr can name any Consul agent, but the HTTP API of Consul's leader must
+be reachable too. The token must be a management token.
 
 Before it stops a server, the command compares the security settings of both
 clusters, tests that the agents can reach the new servers, and rehearses the
