@@ -30,6 +30,7 @@ mod manual;
 mod mesh;
 mod migration;
 mod overload;
+mod reference;
 mod rust_client;
 mod servers;
 mod storage;
