@@ -1,5 +1,6 @@
 //! Utilities for all code outside the pure core: tasks, background threads, clocks, entropy,
-//! detection of changed files, the open file limit, and limits for the clients of a listener.
+//! detection of changed files, the open file limit, limits for the clients of a listener, and
+//! references to the manual.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -9,6 +10,7 @@ pub mod clock;
 pub mod entropy;
 pub mod file_stamp;
 pub mod listeners;
+pub mod manual;
 pub mod rlimit;
 pub mod task;
 

@@ -1,0 +1,98 @@
+//! The pages of the manual to which messages point.
+//!
+//! A page is shown as a URL if the program was built with the environment variable
+//! `TRIBUNE_MANUAL_URL`, and otherwise as its path in the source tree. Messages point to whole
+//! pages, because headings change more often than paths do.
+
+use std::fmt;
+
+/// The address at which the manual is published, if the build was given one.
+const SITE: Option<&str> = option_env!("TRIBUNE_MANUAL_URL");
+
+/// A page of the manual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Page {
+    /// The path below `docs/`, without the extension `.md`.
+    stem: &'static str,
+}
+
+/// Defines a constant for each page, and the list with which a test checks that all pages exist.
+macro_rules! pages {
+    ($($name:ident = $stem:literal;)*) => {
+        impl Page {
+            $(pub const $name: Page = Page { stem: $stem };)*
+
+            #[cfg(test)]
+            const ALL: &[Page] = &[$(Page::$name),*];
+        }
+    };
+}
+
+pages! {
+    ACCESS_CONTROL = "user/access/README";
+    CLUSTER = "user/cluster";
+    CONFIGURATION = "reference/configuration";
+    GETTING_STARTED = "user/getting-started";
+    PROBLEMS = "reference/problems";
+    PRODUCTION = "user/production";
+}
+
+impl Page {
+    /// Returns the page's URL on `site`. Without a site, returns its path in the source tree.
+    fn location(self, site: Option<&str>) -> String {
+        let stem = self.stem;
+        let site = site.unwrap_or_default().trim_end_matches('/');
+        if site.is_empty() {
+            return format!("docs/{stem}.md");
+        }
+        match stem.strip_suffix("README") {
+            Some(directory) => format!("{site}/{directory}index.html"),
+            None => format!("{site}/{stem}.html"),
+        }
+    }
+}
+
+impl fmt::Display for Page {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.location(SITE))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn a_page_is_a_url_if_there_is_a_site_and_otherwise_a_path() {
+        for (page, site, expected) in [
+            (Page::PRODUCTION, None, "docs/user/production.md"),
+            (Page::PRODUCTION, Some(""), "docs/user/production.md"),
+            (Page::ACCESS_CONTROL, None, "docs/user/access/README.md"),
+            (
+                Page::PRODUCTION,
+                Some("https://example.com/manual"),
+                "https://example.com/manual/user/production.html",
+            ),
+            (
+                Page::ACCESS_CONTROL,
+                Some("https://example.com/"),
+                "https://example.com/user/access/index.html",
+            ),
+        ] {
+            assert_eq!(page.location(site), expected);
+        }
+    }
+
+    #[test]
+    fn every_page_exists() {
+        let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+        let missing: Vec<String> = Page::ALL
+            .iter()
+            .map(|page| page.location(None))
+            .filter(|path| !repository.join(path).is_file())
+            .collect();
+        assert!(missing.is_empty(), "missing pages: {missing:?}");
+    }
+}
