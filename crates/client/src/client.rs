@@ -84,8 +84,8 @@ impl Client {
         self
     }
 
-    /// Creates a client from the `CONSUL_*` environment variables and the proxy variables. If they
-    /// are not set, the client connects to the agent on this machine.
+    /// Creates a client from the `TRIBUNE_*` or `CONSUL_*` environment variables, and the proxy
+    /// variables. If they are not set, the client connects to the agent on this machine.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! The settings for reaching an agent: its address, the token and TLS, and the `CONSUL_*` variables
-//! that supply them. This module does not open connections.
+//! The settings for reaching an agent: its address, the token and TLS, and the environment
+//! variables that supply them. This module does not open connections.
 //!
 //! `Config` and `Timeouts` hold what a program sets. `Endpoint` is the parsed form of the address,
 //! and `TokenFile` reads a token that may be rotated.
@@ -15,6 +15,7 @@ use tribune_api::messages::TOKEN_FILE_FAILED;
 
 use crate::error::{Error, io_text};
 use crate::tls::TlsFiles;
+use crate::variables::variable_in_effect;
 
 /// The address of the agent if none is configured.
 pub const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
@@ -70,7 +71,7 @@ impl fmt::Debug for Token {
     }
 }
 
-/// How to reach an agent. [`Config::from_env`] reads Consul's variables. For proxies, see
+/// How to reach an agent. [`Config::from_env`] reads the environment. For proxies, see
 /// [`Client::with_proxies`](crate::Client::with_proxies).
 ///
 /// ```no_run
@@ -115,7 +116,8 @@ impl Config {
         }
     }
 
-    /// Reads the settings from the `CONSUL_*` environment variables.
+    /// Reads the settings from the environment. Each variable has two names, such as
+    /// `TRIBUNE_HTTP_ADDR` and `CONSUL_HTTP_ADDR`. If both are set, the `TRIBUNE_*` name wins.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -144,7 +146,10 @@ impl Config {
     /// # Errors
     /// Fails for the same reasons as [`Config::from_env`].
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
-        let read = |name: &str| lookup(name).filter(|value| !value.is_empty());
+        let non_empty = |name: &str| lookup(name).filter(|value| !value.is_empty());
+        let in_effect = |name: &str| variable_in_effect(name, &|name| non_empty(name).is_some());
+        let read = |name: &str| non_empty(&in_effect(name));
+        let switch = |name: &str| parse_switch(&in_effect(name), read(name));
         let mut config = Config::new(read("CONSUL_HTTP_ADDR").unwrap_or_default());
         config.token = read("CONSUL_HTTP_TOKEN").map(Token::new);
         if let Some(path) = read("CONSUL_HTTP_TOKEN_FILE") {
@@ -153,8 +158,8 @@ impl Config {
         config.basic_auth = read("CONSUL_HTTP_AUTH").map(basic_auth);
         config.namespace = read("CONSUL_NAMESPACE");
         config.partition = read("CONSUL_PARTITION");
-        config.tls = parse_switch("CONSUL_HTTP_SSL", read("CONSUL_HTTP_SSL"))?.unwrap_or(false);
-        let verify = parse_switch("CONSUL_HTTP_SSL_VERIFY", read("CONSUL_HTTP_SSL_VERIFY"))?;
+        config.tls = switch("CONSUL_HTTP_SSL")?.unwrap_or(false);
+        let verify = switch("CONSUL_HTTP_SSL_VERIFY")?;
         config.tls_skip_verify = !verify.unwrap_or(true);
         let path = |name: &str| read(name).map(PathBuf::from);
         config.tls_files = TlsFiles {
@@ -591,6 +596,30 @@ mod tests {
         assert_eq!(config.token.as_ref().unwrap().secret(), "secret");
         assert_eq!(config.basic_auth.as_ref().unwrap().secret(), "me:");
         assert!(!format!("{config:?}").contains("secret"));
+    }
+
+    #[test]
+    fn tribune_variables_win_unless_they_are_empty() {
+        let config = Config::from_lookup(|name| match name {
+            "TRIBUNE_HTTP_ADDR" => Some("tribune:1".into()),
+            "CONSUL_HTTP_ADDR" => Some("consul:1".into()),
+            "TRIBUNE_HTTP_TOKEN" => Some("secret".into()),
+            "CONSUL_HTTP_TOKEN_FILE" => Some("/no/such/file".into()),
+            "TRIBUNE_CACERT" => Some(String::new()),
+            "CONSUL_CACERT" => Some("ca.pem".into()),
+            _ => None,
+        });
+        let config = config.unwrap();
+        assert_eq!(config.address, "tribune:1");
+        assert_eq!(config.token, Some(Token::new("secret")));
+        assert_eq!(config.tls_files.ca_file, Some("ca.pem".into()));
+    }
+
+    #[test]
+    fn an_error_names_the_variable_that_was_read() {
+        let lookup = |name: &str| (name == "TRIBUNE_HTTP_SSL").then(|| "maybe".to_string());
+        let error = Config::from_lookup(lookup).unwrap_err().to_string();
+        assert!(error.starts_with("TRIBUNE_HTTP_SSL must be"), "{error}");
     }
 
     #[test]

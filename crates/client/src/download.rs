@@ -44,6 +44,7 @@ impl Download {
             let collected = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
             // If the body cannot be read, the error still reports the status.
             let message = collected.map(|body| body.to_bytes()).unwrap_or_default();
+            transport.note_refusal(head.status, &message);
             Err(Error::refusal(head.status.as_u16(), &message))
         })
     }

@@ -43,6 +43,7 @@ mod tests;
 #[doc(hidden)]
 pub mod tls;
 pub mod txn;
+mod variables;
 mod watch;
 
 /// The JSON types of the API.

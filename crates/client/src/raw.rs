@@ -7,11 +7,13 @@ use tokio::io::AsyncRead;
 use tribune_api::operator::backup::RestoreReport;
 
 pub use crate::call::Call;
+pub use crate::call::obstacle::Obstacle;
 use crate::call::{Read, WAIT_DEFAULT, Write, json};
 use crate::config::Endpoint;
 pub use crate::feed::events::{EventReader, EventStream};
 pub use crate::feed::parse::{Parser as EventParser, RawEvent};
 pub use crate::kv::exact::{SHORTENED, is_clean};
+pub use crate::variables::variable_in_effect;
 pub use crate::watch::next_index;
 use crate::{Client, Error};
 
@@ -24,6 +26,11 @@ pub fn with_tls(config: crate::Config, tls: Option<rustls::ClientConfig>) -> Res
 pub fn config(client: &Client) -> &crate::Config {
     let (config, _) = client.0.settings();
     config
+}
+
+/// Returns what has kept the client's latest request from getting a useful response, if anything.
+pub fn obstacle(client: &Client) -> Option<Obstacle> {
+    client.0.obstacle()
 }
 
 /// Returns the host of the client's agent, or an empty string if the agent is on a Unix socket.

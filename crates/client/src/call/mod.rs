@@ -2,6 +2,7 @@
 //! can be repeated, and therefore watched, whereas a write is sent only once.
 
 mod message;
+pub(crate) mod obstacle;
 mod transport;
 
 use std::fmt::Display;

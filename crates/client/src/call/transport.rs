@@ -16,12 +16,13 @@ use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AGENT};
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 
 use super::message::{Call, Meta, Reply};
+use super::obstacle::Obstacle;
 use crate::config::{Config, Endpoint, Timeouts, Token, TokenFile};
 use crate::connection::proxy::{Proxies, Proxy};
 use crate::connection::wire::{RequestBody, request_body};
@@ -43,6 +44,9 @@ struct Shared {
     config: Config,
     /// The reason that the agent gave for its latest 403 response, if it gave one.
     last_denial: std::sync::Mutex<Option<String>>,
+    /// What has kept the latest request from getting a useful response. A denial outlasts the
+    /// successful requests that follow it, with which a caller may clean up.
+    obstacle: std::sync::Mutex<Option<Obstacle>>,
 }
 
 impl Transport {
@@ -77,6 +81,7 @@ impl Transport {
                 pool,
                 config,
                 last_denial: std::sync::Mutex::new(None),
+                obstacle: std::sync::Mutex::new(None),
             }),
             token_file: None,
             timeouts: Timeouts::default(),
@@ -143,7 +148,27 @@ impl Transport {
         let opened = timeout(self.timeouts.answer, opening).await;
         let (connection, response) = self.to_transport_result(call, &target, opened)?;
         self.note_denial(&response);
+        self.note_obstacle(None);
         Ok((connection, response))
+    }
+
+    /// Records an error response to `open`, once the caller has read its body.
+    pub(crate) fn note_refusal(&self, status: StatusCode, body: &[u8]) {
+        self.note_obstacle(Obstacle::of_refusal(status, body));
+    }
+
+    fn note_obstacle(&self, latest: Option<Obstacle>) {
+        let Ok(mut obstacle) = self.shared.obstacle.lock() else {
+            return;
+        };
+        if latest.is_some() || *obstacle != Some(Obstacle::Denied) {
+            *obstacle = latest;
+        }
+    }
+
+    #[cfg(feature = "internals")]
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        *self.shared.obstacle.lock().ok()?
     }
 
     /// Remembers the reason that the agent gives for a 403 response.
@@ -171,6 +196,9 @@ impl Transport {
             self.shared.pool.close_idle();
             Err(Cause::timed_out("no answer in time", elapsed))
         });
+        if let Err(cause) = &response {
+            self.note_obstacle(Obstacle::of_cause(cause));
+        }
         response.map_err(|cause| {
             // The method is spelled as in the error messages of Go's HTTP client.
             let method = match call.method {
@@ -241,6 +269,7 @@ impl Transport {
         let sent = timeout(limit, sending).await;
         let response = self.to_transport_result(call, target, sent)?;
         self.note_denial(&response);
+        self.note_obstacle(Obstacle::of_response(call, &response));
         let status = response.status().as_u16();
         let meta = parse_meta(response.headers());
         Ok(Reply {

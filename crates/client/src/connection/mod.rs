@@ -258,11 +258,7 @@ async fn read_body(response: Response<Incoming>) -> Result<Response<Bytes>, Caus
 /// message of Go's HTTP client. Any other error is returned unchanged.
 fn explain_plain_http(cause: Cause) -> Cause {
     if cause.is_plain_text() {
-        Cause::new(
-            ErrorKind::Tls,
-            "http: server gave HTTP response to HTTPS client",
-            String::from(cause),
-        )
+        cause.with_text("http: server gave HTTP response to HTTPS client")
     } else {
         cause
     }

@@ -44,6 +44,14 @@ impl Cause {
         Cause::new(ErrorKind::Timeout, text, elapsed)
     }
 
+    /// Replaces the message, and keeps the kind and the underlying error.
+    pub(crate) fn with_text(self, text: &str) -> Cause {
+        Cause {
+            text: text.to_owned(),
+            ..self
+        }
+    }
+
     /// Prefixes the message with `context`, such as the operation that failed.
     pub(crate) fn with_context(self, context: &str) -> Cause {
         Cause {
@@ -52,7 +60,7 @@ impl Cause {
         }
     }
 
-    pub(super) fn kind(&self) -> ErrorKind {
+    pub(crate) fn kind(&self) -> ErrorKind {
         self.kind
     }
 
@@ -65,7 +73,12 @@ impl Cause {
     /// Whether the server answered a TLS handshake with something that is not TLS.
     pub(crate) fn is_plain_text(&self) -> bool {
         let not_tls = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
-        self.source().and_then(find_tls_error) == Some(&not_tls)
+        self.tls_error() == Some(&not_tls)
+    }
+
+    /// Returns the error of the TLS protocol that has caused this one, if there is one.
+    pub(crate) fn tls_error(&self) -> Option<&rustls::Error> {
+        self.source().and_then(find_tls_error)
     }
 
     /// Returns true if the operating system denied permission, in which case a retry cannot help.
