@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use tribune_cli_base::words::warning_for_ignored;
-use tribune_cli_base::{Command, Console, Failure, Run, WordRule, flags, help};
+use tribune_cli_base::{Command, Console, Failure, Run, WordRule, flags, help, hints};
 
 use crate::command_table::{COMMANDS, GROUPS};
 use crate::package::container;
@@ -144,7 +144,8 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         Ok(()) => 0,
         Err(failure) => report(console, command, failure),
     };
-    // The hint is printed last, so that it is visible below a long usage text.
+    // Hints are printed last, so that they are visible below a long usage text.
+    hints::after_command(console, code != 0);
     if let Some(hint) = hint(console, command, rest, code) {
         console.error_lines(&hint);
     }

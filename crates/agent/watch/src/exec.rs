@@ -77,7 +77,8 @@ impl Exec {
         let mut command = Command::new(self.program());
         command
             .args(self.args.iter().skip(1))
-            .env("CONSUL_INDEX", &change.index);
+            .env("CONSUL_INDEX", &change.index)
+            .env("TRIBUNE_INDEX", &change.index);
         command
     }
 

@@ -17,6 +17,7 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::Builder;
 use tribune_client::Client;
 use tribune_client::api::visible;
+use tribune_client::raw::variable_in_effect;
 
 use super::command::Failure;
 use super::flags::Parsed;
@@ -63,6 +64,8 @@ pub struct Console {
     /// why an ACL check failed. After a command fails, the program prints that explanation, unless
     /// it was invoked as `consul`.
     pub last_client: Option<Client>,
+    /// The flag with which the user can change the address of `last_client`.
+    pub(crate) last_address_flag: &'static str,
 }
 
 impl Console {
@@ -75,6 +78,7 @@ impl Console {
             write_error: None,
             is_output_closed: false,
             last_client: None,
+            last_address_flag: http::ADDRESS_FLAG,
             err: Box::new(io::stderr()),
             input: Box::new(io::stdin()),
             input_is_terminal: io::stdin().is_terminal(),
@@ -117,8 +121,16 @@ impl Console {
         self.variable(name).filter(|value| !value.is_empty())
     }
 
+    /// Returns an environment variable unchanged. Here, as in all methods that read a variable, a
+    /// `TRIBUNE_*` variable takes precedence over the `CONSUL_*` variable `name`.
     pub fn variable_os(&self, name: &str) -> Option<OsString> {
-        (self.variables)(name)
+        (self.variables)(&self.variable_in_effect(name))
+    }
+
+    /// Returns the name of the variable that is read for `name`, for messages to the user.
+    pub fn variable_in_effect(&self, name: &str) -> String {
+        let has_value = |name: &str| (self.variables)(name).is_some_and(|value| !value.is_empty());
+        variable_in_effect(name, &has_value)
     }
 
     /// Returns true if an environment variable is valid UTF-8 or is not set.
@@ -182,6 +194,14 @@ impl Console {
         self.eprint(&format!("{text}\n"));
     }
 
+    /// Prints advice to standard error, after an empty line. Prints nothing if the program was
+    /// invoked as `consul`. The caller must escape untrusted text with [`visible::line`].
+    pub fn hint(&mut self, text: &str) {
+        if !self.is_consul() {
+            self.error_lines(&format!("\n{text}"));
+        }
+    }
+
     /// Like [`Console::error_lines`], but adds no line break at the end.
     pub fn eprint(&mut self, text: &str) {
         let _ = self.err.write_all(visible::text(text).as_bytes());
@@ -225,6 +245,19 @@ impl Console {
     pub fn client(&mut self, flags: &Parsed) -> Result<Client, Failure> {
         let client = http::client(self, flags)?;
         self.last_client = Some(client.clone());
+        self.last_address_flag = http::ADDRESS_FLAG;
+        Ok(client)
+    }
+
+    /// Like [`Console::client`], for a second agent whose address is in the flag `address_flag`.
+    pub fn client_at(
+        &mut self,
+        flags: &Parsed,
+        address_flag: &'static str,
+    ) -> Result<Client, Failure> {
+        let address = flags.text_or(address_flag, "");
+        let client = self.client(&flags.with(http::ADDRESS_FLAG, address))?;
+        self.last_address_flag = address_flag;
         Ok(client)
     }
 
@@ -263,6 +296,7 @@ impl Console {
             write_error: None,
             is_output_closed: false,
             last_client: None,
+            last_address_flag: http::ADDRESS_FLAG,
             err: Box::new(err),
             input: Box::new(input),
             input_is_terminal: false,

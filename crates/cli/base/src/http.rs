@@ -1,5 +1,6 @@
 //! The flags that all commands share for reaching an agent, and the client that is built from them.
-//! A flag takes precedence over the corresponding `CONSUL_*` environment variable.
+//! A flag takes precedence over the corresponding environment variable. This file uses the
+//! `CONSUL_*` names, and `Console` substitutes the `TRIBUNE_*` variables that override them.
 
 use tribune_api::flags::parse_bool;
 use tribune_client::{Client, Config, Proxies};
@@ -11,54 +12,65 @@ use super::flags::{Flag, Parsed};
 /// The API route that lists the datacenters with their state. Several groups of commands read it.
 pub const DATACENTERS_ROUTE: &str = "/v1/operator/datacenters";
 
+/// The flag that names the agent.
+pub(crate) const ADDRESS_FLAG: &str = "http-addr";
+
 pub(crate) const AGENT_FLAGS: &[Flag] = &[
     Flag::text(
-        "http-addr",
-        "Address of the agent: host:port, https://host:port or unix:///path. Also \
-         CONSUL_HTTP_ADDR; 127.0.0.1:8500 by default.",
+        ADDRESS_FLAG,
+        "The address of the agent: host:port, https://host:port or unix:///path. Defaults to \
+         TRIBUNE_HTTP_ADDR or CONSUL_HTTP_ADDR, and then to 127.0.0.1:8500.",
     ),
     Flag::text(
         "token",
-        "Token to send with the request. Also CONSUL_HTTP_TOKEN.",
+        "The ACL token to send. Defaults to TRIBUNE_HTTP_TOKEN or CONSUL_HTTP_TOKEN.",
     ),
     Flag::text(
         "token-file",
-        "File that holds the token. Also CONSUL_HTTP_TOKEN_FILE.",
+        "A file that contains the ACL token. Defaults to TRIBUNE_HTTP_TOKEN_FILE or \
+         CONSUL_HTTP_TOKEN_FILE.",
     ),
     Flag::text(
         "ca-file",
-        "Certificate authority of the agent, for TLS. Also CONSUL_CACERT.",
+        "The CA certificate that verifies the agent over HTTPS. Defaults to TRIBUNE_CACERT or \
+         CONSUL_CACERT.",
     ),
     Flag::text(
         "ca-path",
-        "Directory of certificate authorities, for TLS. Also CONSUL_CAPATH.",
+        "A directory of CA certificates that verify the agent over HTTPS. Defaults to \
+         TRIBUNE_CAPATH or CONSUL_CAPATH.",
     ),
     Flag::text(
         "client-cert",
-        "Certificate to present to the agent. Also CONSUL_CLIENT_CERT.",
+        "The client certificate to present to the agent. Defaults to TRIBUNE_CLIENT_CERT or \
+         CONSUL_CLIENT_CERT.",
     ),
     Flag::text(
         "client-key",
-        "Key of that certificate. Also CONSUL_CLIENT_KEY.",
+        "The private key of the client certificate. Defaults to TRIBUNE_CLIENT_KEY or \
+         CONSUL_CLIENT_KEY.",
     ),
     Flag::text(
         "tls-server-name",
-        "Name to expect in TLS. Also CONSUL_TLS_SERVER_NAME.",
+        "The name to expect in the agent's certificate. Defaults to TRIBUNE_TLS_SERVER_NAME or \
+         CONSUL_TLS_SERVER_NAME, and then to the host in the agent's address.",
     ),
     Flag::text(
         "namespace",
-        "Namespace to work in (Consul Enterprise). Also CONSUL_NAMESPACE.",
+        "The namespace to work in (Consul Enterprise). Defaults to TRIBUNE_NAMESPACE or \
+         CONSUL_NAMESPACE.",
     ),
     Flag::text(
         "partition",
-        "Partition to work in (Consul Enterprise). Also CONSUL_PARTITION.",
+        "The partition to work in (Consul Enterprise). Defaults to TRIBUNE_PARTITION or \
+         CONSUL_PARTITION.",
     ),
 ];
 
 pub(crate) const SERVER_FLAGS: &[Flag] = &[
     Flag::text(
         "datacenter",
-        "Datacenter to query; the agent's own by default.",
+        "The datacenter to query. Defaults to the agent's own.",
     ),
     Flag::bool(
         "stale",
@@ -68,7 +80,7 @@ pub(crate) const SERVER_FLAGS: &[Flag] = &[
 
 /// Pairs each environment variable with the flag that overrides it.
 const VARIABLES: &[(&str, &str)] = &[
-    ("CONSUL_HTTP_ADDR", "http-addr"),
+    ("CONSUL_HTTP_ADDR", ADDRESS_FLAG),
     ("CONSUL_HTTP_TOKEN", "token"),
     ("CONSUL_HTTP_TOKEN_FILE", "token-file"),
     ("CONSUL_CACERT", "ca-file"),
@@ -94,6 +106,7 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
         let is_overridden_by_flag =
             flags.given(flag).is_some() || is_overridden_token_variable(flags, variable);
         if !is_overridden_by_flag && !console.is_variable_utf8(variable) {
+            let variable = console.variable_in_effect(variable);
             return Err(Failure::text(format!(
                 "the variable {variable} is not valid UTF-8"
             )));
@@ -124,6 +137,11 @@ fn build_client(console: &Console, flags: &Parsed) -> Result<Client, tribune_cli
 /// Returns the effective value of a `CONSUL_*` variable: the value of its flag if that is given,
 /// and otherwise the value from the environment.
 fn setting(console: &Console, flags: &Parsed, variable: &str) -> Option<String> {
+    // The client also asks for the `TRIBUNE_*` names, whose values would then override the flags.
+    // `Console` returns those values under the `CONSUL_*` names instead.
+    if !variable.starts_with("CONSUL_") {
+        return None;
+    }
     if let Some((_, flag)) = VARIABLES.iter().find(|(name, _)| *name == variable)
         && let Some(value) = flags.given(flag)
     {
@@ -157,6 +175,7 @@ fn warn_about_invalid_bools(console: &mut Console) {
         if let Some(text) = console.variable(name)
             && is_invalid_bool(&text)
         {
+            let name = console.variable_in_effect(name);
             console.error(&format!(
                 "{name} has no effect: {text:?} is neither true nor false"
             ));

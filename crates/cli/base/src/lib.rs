@@ -9,6 +9,7 @@ pub mod decode;
 pub mod flags;
 pub mod gossip_key;
 pub mod help;
+pub mod hints;
 pub mod http;
 pub mod input;
 pub mod log;
@@ -17,6 +18,8 @@ pub mod output;
 pub mod ports;
 pub mod signals;
 pub mod words;
+
+pub use tribune_base::manual::Page;
 
 pub use self::command::{Command, Failure, Run, failed};
 pub use self::console::Console;

@@ -64,15 +64,16 @@ impl Tribune {
     }
 
     pub fn open(console: &mut Console, flags: &Parsed) -> Result<Tribune, Failure> {
-        let address = flags.given("tribune-addr").ok_or_else(|| {
-            Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
-        })?;
+        if flags.given("tribune-addr").is_none() {
+            let text = "-tribune-addr is missing: name one of Tribune's servers";
+            return Err(Failure::with_usage(text));
+        }
         // The migration waits for Consul's client agents to be able to use a Tribune server, and
         // `-timeout` can shorten that wait. The flag's longer default, for steps that the operator
         // performs by hand, does not apply here.
         let is_manual = false;
         let offer_time_max = crate::timeout(flags, is_manual)?.min(OFFER_TIME_MAX);
-        let client = console.client(&flags.with("http-addr", address))?;
+        let client = console.client_at(flags, "tribune-addr")?;
         Ok(Tribune {
             offer_time_max,
             ..Tribune::new(client)

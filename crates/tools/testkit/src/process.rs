@@ -29,12 +29,29 @@ pub struct Process {
 #[error("{0}")]
 pub struct Ended(String);
 
-/// A command without the environment variables of Consul's clients, such as `CONSUL_HTTP_ADDR`.
+/// The prefixes of the variables that configure a client. Other `TRIBUNE_*` variables configure the
+/// tests themselves.
+const CLIENT_VARIABLES: [&str; 8] = [
+    "CONSUL_",
+    "TRIBUNE_CA",
+    "TRIBUNE_CLIENT_",
+    "TRIBUNE_GRPC_",
+    "TRIBUNE_HTTP_",
+    "TRIBUNE_NAMESPACE",
+    "TRIBUNE_PARTITION",
+    "TRIBUNE_TLS_",
+];
+
+/// A command without the environment variables that configure a client, such as `CONSUL_HTTP_ADDR`.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CONSUL_") {
-            command.env_remove(name);
+        let text = name.to_string_lossy();
+        if CLIENT_VARIABLES
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        {
+            command.env_remove(&name);
         }
     }
     command

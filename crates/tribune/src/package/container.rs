@@ -14,7 +14,7 @@ pub(crate) const ENTRY_POINT: &str = "docker-entrypoint.sh";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VariableError {
     #[error("the variable {0} is not valid UTF-8")]
-    NotUtf8(&'static str),
+    NotUtf8(String),
     #[error("cannot write CONSUL_LOCAL_CONFIG to a file: {0}")]
     LocalConfig(std::io::Error),
 }
@@ -35,7 +35,7 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
         "CONSUL_LOCAL_CONFIG",
     ] {
         if !console.is_variable_utf8(name) {
-            return Err(VariableError::NotUtf8(name));
+            return Err(VariableError::NotUtf8(console.variable_in_effect(name)));
         }
     }
 

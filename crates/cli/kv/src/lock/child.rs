@@ -65,6 +65,7 @@ pub(super) fn start(
 ) -> io::Result<Job> {
     let mut command = program_command(console, flags, words);
     command.env("CONSUL_LOCK_HELD", "true");
+    command.env("TRIBUNE_LOCK_HELD", "true");
     let passes_stdin = flags.bool("pass-stdin");
     command.stdin(if passes_stdin {
         Stdio::inherit()

@@ -5,10 +5,12 @@
 
 mod arguments;
 mod flags;
+mod hints;
 mod operator;
 mod ports;
 mod printing;
 mod suggestions;
+mod variables;
 mod words;
 
 use std::collections::BTreeSet;
@@ -17,8 +19,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use tribune_cli_base::Console;
 use tribune_cli_base::output::{json, shell_word, table};
+use tribune_cli_base::{Console, Page};
 use tribune_command_line::command_table::{COMMANDS, GROUPS};
 use tribune_command_line::dispatch;
 use tribune_command_line::unsupported::MISSING;
@@ -191,6 +193,13 @@ fn the_help_has_each_command_in_one_group_and_begins_with_three() {
 
 #[test]
 fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
+    let no_agent = format!(
+        "\nNo agent answers at 127.0.0.1:1.\n\
+         To start one for a first try, run `tribune agent -dev`.\n\
+         To use another agent, pass -http-addr=HOST:PORT or set TRIBUNE_HTTP_ADDR.\n\
+         See {}\n",
+        Page::GETTING_STARTED
+    );
     for (line, code, hint) in [
         ("lb route -search=a", 1, "\nDid you mean \"lb routes\"?\n"),
         ("keyring list", 1, "\nDid you mean \"keyring -list\"?\n"),
@@ -199,7 +208,7 @@ fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
             0,
             "\nUnknown subcommand \"ls\"; did you mean \"kv get -keys\"?\n",
         ),
-        ("kv get list", 1, ""),
+        ("kv get list", 1, no_agent.as_str()),
         ("kv -help", 0, ""),
     ] {
         let consul = run(line);
