@@ -9,6 +9,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use tribune_agent_core::Request;
+use tribune_base::manual::Page;
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::ClusterError;
 use tribune_config::RuntimeConfig;
@@ -43,7 +44,7 @@ impl StartingAgent {
                 if has_leader {
                     sync_services(local).await;
                 }
-                log_running();
+                log_running(pool);
                 if has_retry_join && !has_leader {
                     sd_notify::waits_for("waiting for an agent in retry_join, or for a leader");
                     tokio::select! {
@@ -53,7 +54,7 @@ impl StartingAgent {
                 }
             }
             StartingAgent::Client(agent) => {
-                log_running();
+                log_running(pool);
                 if has_retry_join {
                     sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
@@ -85,8 +86,17 @@ impl StartingAgent {
 
 /// Logs the line that container test libraries of many languages wait for. They expect the prefix
 /// `agent:`, which comes from the log target.
-fn log_running() {
+///
+/// That line reads like success. So if the agent has failed to join its cluster, a warning follows.
+fn log_running(pool: &LanPool) {
     tracing::info!(target: "tribune_agent", "Consul agent running!");
+    if let Some(reason) = pool.why_alone() {
+        tracing::warn!(
+            reason,
+            see = %Page::CLUSTER,
+            "not in a cluster yet; check retry_join, and that the other agents are running"
+        );
+    }
 }
 
 /// Waits a limited time for a leader, and returns whether there is one.

@@ -5,12 +5,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
+use tribune_base::manual::Page;
 use tribune_cloud::SearchLog;
 use tribune_config::CloudJoin;
-use tribune_gossip::{Members, NodeName};
+use tribune_gossip::{JoinResult, Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_ordering::Order as _;
 use tribune_replica::cluster_identity::ClusterId;
@@ -23,9 +24,9 @@ const CLOUD_DELAY_MIN: Duration = Duration::from_secs(1);
 /// How many of the addresses from a cloud provider one attempt joins. A sample is enough, because
 /// any agent that answers knows the others.
 const CLOUD_AGENTS_MAX: usize = 32;
-/// A warning is logged once a join target, such as an address in `retry_join`, has not answered for
-/// this long.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A warning is logged once an attempt to join has had no answer for this long. The attempt itself
+/// takes longer to time out, and an operator who watches the log should not have to wait for that.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Why this agent has not joined another one.
 #[derive(Debug, thiserror::Error)]
@@ -141,10 +142,13 @@ async fn join_until_answered(
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
     let mut delay = RETRY_DELAY_MIN;
-    let warn_at = Instant::now() + SILENCE_MAX;
     let mut has_warned = false;
     loop {
-        let joined = gossip.join(&[agent.to_owned()]).await?;
+        let joined = if has_warned {
+            gossip.join(&[agent.to_owned()]).await?
+        } else {
+            join_and_warn_of_silence(gossip, agent).await?
+        };
         // A host name may resolve to several agents. Reaching one is enough, because that agent
         // knows all other members.
         if !joined.reached.is_empty() {
@@ -155,19 +159,37 @@ async fn join_until_answered(
             // skips. There is nobody to join, so do not retry.
             return Ok(joined.reached);
         };
-        if !has_warned && Instant::now() >= warn_at {
-            has_warned = true;
-            tracing::warn!(
-                agent,
-                error,
-                "cannot join an agent; trying again until it answers"
-            );
-        } else {
+        if has_warned {
             tracing::debug!(agent, error, "cannot join an agent");
+        } else {
+            warn_of_failed_join(agent, error);
+            has_warned = true;
         }
         sleep(delay).await;
         delay = (delay * 2).min(retry_interval);
     }
+}
+
+/// Tries once to join `agent`, and logs a warning if that takes longer than `SILENCE_MAX`.
+async fn join_and_warn_of_silence(gossip: &Gossip, agent: &str) -> Result<JoinResult, Stopped> {
+    let agents = [agent.to_owned()];
+    let mut attempt = gossip.join(&agents);
+    if let Ok(result) = timeout(SILENCE_MAX, &mut attempt).await {
+        return result;
+    }
+    let reason = format!("no answer within {} seconds", SILENCE_MAX.as_secs());
+    warn_of_failed_join(agent, &reason);
+    gossip.note_join_failure(agent.to_owned(), reason);
+    attempt.await
+}
+
+fn warn_of_failed_join(agent: &str, error: &str) {
+    tracing::warn!(
+        agent,
+        error,
+        see = %Page::CLUSTER,
+        "cannot join an agent; trying again until it answers"
+    );
 }
 
 /// Retries cloud auto-join until an agent answers. Each attempt asks the provider for addresses.
