@@ -29,4 +29,4 @@ mod watch_handlers;
 mod xds_server;
 
 pub use self::preflight::preflight;
-pub use self::run::{run, run_embedded};
+pub use self::run::{AgentExit, run, run_embedded};

@@ -65,15 +65,28 @@ use crate::{
     sampling, sd_notify, watch_handlers,
 };
 
+/// How an agent has ended. Any error has already been printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentExit {
+    /// A signal or an API request has stopped the agent.
+    Stopped,
+    /// The agent has not started, because its configuration has errors.
+    InvalidConfig,
+    Failed,
+}
+
 /// Runs the `agent` command with its arguments, until a signal or an API request stops the agent.
-pub fn run(args: &[String]) -> ExitCode {
-    exit_code(start(args, Greeting::Banner))
+pub fn run(args: &[String]) -> AgentExit {
+    report_exit(start(args, Greeting::Banner))
 }
 
 /// Runs an agent without the banner, for a command that prints its own. `ready` receives a message
 /// once all ports are open and startup is complete, and is dropped if the agent fails before that.
 pub fn run_embedded(args: &[String], ready: oneshot::Sender<()>) -> ExitCode {
-    exit_code(start(args, Greeting::ByCaller(ready)))
+    match report_exit(start(args, Greeting::ByCaller(ready))) {
+        AgentExit::Stopped => ExitCode::SUCCESS,
+        AgentExit::InvalidConfig | AgentExit::Failed => ExitCode::FAILURE,
+    }
 }
 
 /// Whether the agent announces its start with a banner, or leaves that to the calling command.
@@ -82,19 +95,20 @@ enum Greeting {
     ByCaller(oneshot::Sender<()>),
 }
 
+/// Prints the error with which the agent has ended, if there is one.
 #[expect(clippy::print_stderr, reason = "the error is for the operator")]
-fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("==> {error}");
-            let config_errors = error.downcast_ref::<ConfigErrors>();
-            if config_errors.is_some_and(|errors| errors.0.contains(&ConfigError::NoDataDir)) {
-                eprintln!("{HOW_TO_START}");
-            }
-            ExitCode::FAILURE
-        }
+fn report_exit(outcome: Result<(), Failure>) -> AgentExit {
+    let Err(error) = outcome else {
+        return AgentExit::Stopped;
+    };
+    eprintln!("==> {error}");
+    let Some(config_errors) = error.downcast_ref::<ConfigErrors>() else {
+        return AgentExit::Failed;
+    };
+    if config_errors.0.contains(&ConfigError::NoDataDir) {
+        eprintln!("{HOW_TO_START}");
     }
+    AgentExit::InvalidConfig
 }
 
 /// The hint that is printed when no data directory is configured, as is typical for a first try.

@@ -1,8 +1,7 @@
 //! `agent`: runs an agent in the foreground. The config crate defines and parses its flags.
 
-use std::process::ExitCode;
-
-use tribune_cli_base::{Command, Console, Failure, Run};
+use tribune_agent::AgentExit;
+use tribune_cli_base::{Command, Console, Failure, Run, hints};
 use tribune_config::parse_agent_args;
 
 pub const COMMAND: Command = Command {
@@ -25,11 +24,14 @@ that have no effect yet.
 /// reports all other errors.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/config/validate.txt.
-fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
+fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     parse_agent_args(words).map_err(Failure::of_flag_error)?;
-    if tribune_agent::run(words) == ExitCode::SUCCESS {
-        Ok(())
-    } else {
-        Err(Failure::code(1))
+    match tribune_agent::run(words) {
+        AgentExit::Stopped => Ok(()),
+        AgentExit::InvalidConfig => {
+            console.hint(&hints::invalid_configuration());
+            Err(Failure::code(1))
+        }
+        AgentExit::Failed => Err(Failure::code(1)),
     }
 }

@@ -1,6 +1,6 @@
 //! `validate`: reads configuration files as the agent would, and starts nothing.
 
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, hints};
 use tribune_config::{AgentArgs, Machine, validate};
 
 pub const COMMAND: Command = Command {
@@ -46,8 +46,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         config_format: Some(format.to_string()),
         ..AgentArgs::default()
     };
-    let loaded = validate(&args, &Machine)
-        .map_err(|errors| Failure::multiline(format!("Config validation failed: {errors}")))?;
+    let loaded = match validate(&args, &Machine) {
+        Ok(loaded) => loaded,
+        Err(errors) => {
+            console.error_lines(&format!("Config validation failed: {errors}"));
+            console.hint(&hints::invalid_configuration());
+            return Err(Failure::code(1));
+        }
+    };
     let startup_warnings = tribune_agent::preflight(&loaded.config)
         .map_err(|why| Failure::of_error("Config validation failed", &why))?;
     for warning in loaded.warnings.iter().chain(&startup_warnings) {
