@@ -1,9 +1,10 @@
 //! `services`: registers and deregisters services with the agent, from definition files or flags.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_config::{AgentArgs, Machine, services};
 
 pub const COMMAND: Command = Command {
@@ -140,38 +141,70 @@ pub const REGISTER: Command = Command {
     synopsis: "Registers services with the agent",
     arguments: "[options] [FILE...]",
     help: "
-Registers the services that the given files define, or a single service that
-you describe with flags. Registering a service again replaces its definition.
+Registers services with the agent on this machine. Describe a single service
+with flags, or name files that define services. The agent keeps a service
+until you deregister it. Registering it again replaces its definition.
 
+    $ {program} services register -name=web -port=8080 \\
+        -check-http=http://localhost:8080/health
     $ {program} services register web.hcl api.json
-    $ {program} services register -name=web -port=8080 -tag=blue -tag=v2
 
-The agent keeps the service until you deregister it. Flags register a service
-without checks; to add checks, define them in a file.
+Add a health check with one of -check-http, -check-tcp and -check-ttl. The
+service then appears in DNS once the check passes. Without a check, it counts
+as healthy for as long as its node does. For several checks, or for other
+kinds of check, use a file.
 ",
     flags: &[
         Flag::text(
             "address",
-            "The address at which clients reach the service; the node's address by default.",
+            "The address at which clients reach the service. Defaults to the node's address.",
+        ),
+        Flag::text(
+            "check-http",
+            "Check the service by requesting this URL. The check passes if the response has a \
+             2xx status.",
+        ),
+        Flag::text(
+            "check-interval",
+            "How often the HTTP or TCP check runs. Defaults to 10s.",
+        ),
+        Flag::text(
+            "check-tcp",
+            "Check the service by connecting to this address, such as localhost:5432.",
+        ),
+        Flag::text(
+            "check-timeout",
+            "How long the HTTP or TCP check waits for the service. Defaults to 10s.",
+        ),
+        Flag::text(
+            "check-ttl",
+            "Expect the service to report its own health at least this often, such as 30s. It \
+             reports with PUT /v1/agent/check/pass/service:ID.",
         ),
         Flag::text(
             "id",
-            "The id of the service on this agent; its name by default.",
+            "The id of the service on this agent. Defaults to its name.",
         ),
         Flag::text(
             "kind",
-            "The kind of the service in the mesh. Leave it empty for an ordinary service.",
+            "The kind of the service in the mesh. By default, it is an ordinary service.",
         ),
         Flag::map(
             "meta",
-            "Metadata to attach to the service; may be repeated.",
+            "Metadata to attach to the service. May be repeated.",
         ),
-        Flag::text("name", "The name of the service."),
-        Flag::port("port", "The port on which the service listens."),
-        Flag::list("tag", "A tag to attach to the service; may be repeated."),
+        Flag::text(
+            "name",
+            "The name of the service. Required unless you name files.",
+        ),
+        Flag::port(
+            "port",
+            "The port on which the service listens. By default, the service has no port.",
+        ),
+        Flag::list("tag", "A tag to attach to the service. May be repeated."),
         Flag::map(
             "tagged-address",
-            "An additional named address, such as wan=203.0.113.5:80; may be repeated.",
+            "An additional named address, such as wan=203.0.113.5:80. May be repeated.",
         ),
     ],
     run: Run::Flags(register),
@@ -239,7 +272,67 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     if !addresses.is_empty() {
         fields.insert("TaggedAddresses".to_owned(), addresses.into());
     }
+    if let Some(check) = check(flags)? {
+        fields.insert("Check".to_owned(), check);
+    }
     Ok(Definition(fields.into()))
+}
+
+/// How often an HTTP or TCP check runs without `-check-interval`. The API has no default.
+const CHECK_INTERVAL_DEFAULT: &str = "10s";
+
+/// Builds the health check that the `-check-*` flags describe, if they describe one.
+fn check(flags: &Parsed) -> Result<Option<Value>, Failure> {
+    let http = flags.text("check-http");
+    let tcp = flags.text("check-tcp");
+    let ttl = positive_duration(flags, "check-ttl")?;
+    let interval = positive_duration(flags, "check-interval")?;
+    let timeout = positive_duration(flags, "check-timeout")?;
+
+    let has_timing = interval.is_some() || timeout.is_some();
+    if has_timing && http.is_none() && tcp.is_none() {
+        return Err(Failure::text(
+            "-check-interval and -check-timeout need -check-http or -check-tcp",
+        ));
+    }
+    let interval = interval.unwrap_or(CHECK_INTERVAL_DEFAULT);
+    let mut check = match (http, tcp, ttl) {
+        (None, None, None) => return Ok(None),
+        (Some(url), None, None) => json!({ "HTTP": check_url(url)?, "Interval": interval }),
+        (None, Some(address), None) => {
+            tagged_address(address).map_err(failed("Invalid -check-tcp"))?;
+            json!({ "TCP": address, "Interval": interval })
+        }
+        (None, None, Some(ttl)) => json!({ "TTL": ttl }),
+        _ => {
+            return Err(Failure::text(
+                "Only one of -check-http, -check-tcp and -check-ttl may be given. For several \
+                 checks, define the service in a file",
+            ));
+        }
+    };
+    if let Some(timeout) = timeout {
+        check["Timeout"] = timeout.into();
+    }
+    Ok(Some(check))
+}
+
+/// Returns the value of a flag as it was written, after checking that it is a duration above zero.
+fn positive_duration<'a>(flags: &'a Parsed, name: &str) -> Result<Option<&'a str>, Failure> {
+    if flags.duration(name)? == Some(Duration::ZERO) {
+        return Err(Failure::text(format!("-{name} must be greater than zero")));
+    }
+    Ok(flags.text(name))
+}
+
+/// Refuses a URL without a scheme, with which a check could never pass.
+fn check_url(url: &str) -> Result<&str, Failure> {
+    if url.starts_with("http://") || url.starts_with("https://") {
+        return Ok(url);
+    }
+    Err(Failure::text(format!(
+        "Invalid -check-http: {url:?} does not start with http:// or https://"
+    )))
 }
 
 /// Why a tagged address is invalid. The first two messages match those of Go's address parser.

@@ -17,27 +17,40 @@ pub const COMMAND: Command = Command {
     name: "members",
     synopsis: "Lists the members of the cluster",
     help: "
-Lists the members of the cluster that the agent knows. Exits 2 if no
-member matches.
+Lists the servers and client agents that this agent knows, each with its
+address and its status: alive, leaving, left or failed.
 
-    $ {program} members -status=alive
+    $ {program} members
+    $ {program} members -status=failed
     $ {program} members -filter='Tags.dc == \"dc1\"'
+
+With access control on, the list contains only the nodes that your token may
+read. The exit code is 2 if the list is empty.
 ",
     flags: &[
-        Flag::bool("detailed", "Show every tag of each member."),
+        Flag::bool(
+            "detailed",
+            "Show all gossip tags of each member, instead of the usual columns.",
+        ),
         Flag::text(
             "filter",
-            "Only members for which this filter expression is true.",
+            "List only the members that match this filter expression. By default, all members \
+             are listed.",
         ),
         Flag::text(
             "segment",
-            "Only members of this network segment (Consul Enterprise).",
+            "List only the members of this network segment (Consul Enterprise). Defaults to all \
+             segments.",
         ),
         Flag::text(
             "status",
-            "Only members whose status matches this regular expression.",
+            "List only the members whose status matches this regular expression. Defaults to \
+             any status.",
         ),
-        Flag::bool("wan", "Ask for the servers of all datacenters instead."),
+        Flag::bool(
+            "wan",
+            "List the servers of all datacenters, instead of the agents of this one.",
+        ),
     ],
     word_rule: WordRule::TOLERATED,
     run: Run::Flags(run),

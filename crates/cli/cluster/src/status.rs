@@ -4,28 +4,33 @@ use std::time::Duration;
 
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, decode};
+use tribune_cli_base::{Command, Console, Failure, Flag, Page, Parsed, Run, decode, hints};
 use tribune_client::raw;
-use tribune_diagnosis::report::{Area, Diagnosis, Omitted, Problem, Verdict};
+use tribune_diagnosis::report::{
+    Area, Diagnosis, Omitted, Problem, Unchecked, UncheckedReason, Verdict,
+};
 
 pub const COMMAND: Command = Command {
     name: "status",
     synopsis: "Shows what is wrong, and what to do about it",
     help: "
-Lists the problems of the datacenter, worst first, each with its cause and the
-next step. It also says what could not be checked.
+Checks the datacenter and lists its problems, worst first. Each problem comes
+with its cause and the next step to take. The report also says what could not
+be checked, for example because the token lacks a permission.
 
     $ {program} status
+    $ {program} status -format=json
 
-The exit code is 0 if all is well, 1 for warnings, and 2 if a problem is
-critical. It is 3 if no problem was found but something could not be checked,
-or if the agent gives no answer.
+The exit code suits monitoring systems. It is 0 if all is well, 1 for
+warnings, and 2 if a problem is critical. It is 3 if the agent does not
+answer, or if no problem was found but something could not be checked.
 ",
     flags: &[
         FORMAT_FLAG,
         Flag::list(
             "allow-unchecked",
-            "Exit with 0 although this area was not checked, such as calls. May be repeated.",
+            "An area, such as calls, that may remain unchecked without causing exit code 3. May \
+             be repeated. By default, every area must be checked.",
         ),
     ],
     bad_flags_code: EXIT_UNKNOWN,
@@ -77,10 +82,27 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     let answer = console.wait(request, error_prefix)?;
     let diagnosis = decode::answer_with(&answer, Diagnosis::from_json)
         .map_err(|error| Failure::text(format!("{error_prefix}: {error}")))?;
+    // Without a token, one hint replaces the list of missing permissions. Under the name `consul`
+    // there are no hints, so the list stays.
+    let needs_token = hints::lacks_token(&client)
+        && !console.is_consul()
+        && lacks_permission(&diagnosis, &may_be_unchecked);
     if as_json {
         json(console, &answer);
     } else {
-        console.print(&text(&diagnosis));
+        let mut gaps: Vec<&Unchecked> = diagnosis.unchecked.iter().collect();
+        if needs_token {
+            gaps.retain(|gap| gap.reason != UncheckedReason::Permission);
+        }
+        console.print(&text(&diagnosis, &gaps));
+        if console.is_terminal() && !diagnosis.problems.is_empty() {
+            console.hint(&format!("For more on each problem, see {}", Page::PROBLEMS));
+        }
+    }
+    if needs_token {
+        console.hint(&hints::missing_token(
+            "No token was given, so access control has prevented some checks.",
+        ));
     }
     if diagnosis.status != Verdict::Unknown {
         return Ok(diagnosis.status);
@@ -91,6 +113,16 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     } else {
         Ok(Verdict::Unknown)
     }
+}
+
+/// Returns true if a missing permission has left an area unchecked that has to be checked.
+fn lacks_permission(diagnosis: &Diagnosis, may_be_unchecked: &[Area]) -> bool {
+    diagnosis
+        .unchecked
+        .iter()
+        .filter(|gap| gap.reason == UncheckedReason::Permission)
+        .flat_map(|gap| &gap.areas)
+        .any(|area| !may_be_unchecked.contains(area))
 }
 
 /// Returns the parts of the diagnosis, such as disks or backups, that `-allow-unchecked` names.
@@ -110,8 +142,8 @@ fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
 }
 
 /// Formats the diagnosis. The first line contains the whole verdict, because a monitoring system
-/// may show only that line.
-fn text(diagnosis: &Diagnosis) -> String {
+/// may show only that line. `gaps` are the unchecked parts to list.
+fn text(diagnosis: &Diagnosis, gaps: &[&Unchecked]) -> String {
     let mut lines = vec![headline(diagnosis)];
     for problem in &diagnosis.problems {
         lines.push(String::new());
@@ -132,14 +164,9 @@ fn text(diagnosis: &Diagnosis) -> String {
             ));
         }
     }
-    if !diagnosis.unchecked.is_empty() {
+    if !gaps.is_empty() {
         lines.extend([String::new(), "Not checked, or only in part:".to_owned()]);
-        lines.extend(
-            diagnosis
-                .unchecked
-                .iter()
-                .map(|gap| format!("  {}", gap.summary)),
-        );
+        lines.extend(gaps.iter().map(|gap| format!("  {}", gap.summary)));
     }
     lines
         .iter()

@@ -22,6 +22,7 @@ mod datacenters;
 mod demo;
 mod drill;
 mod encryption;
+mod first_steps;
 mod front_door;
 mod kubernetes;
 mod kv;

@@ -21,7 +21,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::table;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Page, Parsed, Run};
 use tribune_client::tls::{TlsFiles, identity};
 use tribune_config::hcl;
 use tribune_disk::private_file;
@@ -40,14 +40,17 @@ pub const COMMAND: Command = Command {
     synopsis: "Prepares an encrypted cluster with access control",
     arguments: "-servers=ADDRESS,... -out=DIR [options]",
     help: "
-Writes a directory for each server and one for all client agents. Agents that
-start with them form a cluster with access control, TLS and encrypted gossip.
+Prepares a cluster with access control, TLS and encrypted gossip. The command
+writes a configuration directory for each server, and one that all client
+agents share. Copy each directory to its machine, and start an agent with it.
 
     $ {program} setup -servers=10.0.0.1,10.0.0.2,10.0.0.3 -out=cluster
 
-Run it again with the same -out to add or remove a server, or to renew the
-certificates that expire within 60 days. To add a datacenter, name the
-directory of the first one:
+Use three or five servers. Three survive the failure of one, and five of two.
+
+Run the command again with the same -out to add or remove a server, or to
+renew the certificates that expire within 60 days. To add a datacenter, pass
+the directory of the first one as -primary:
 
     $ {program} setup -primary=cluster -datacenter=west \\
         -servers=10.1.0.1,10.1.0.2,10.1.0.3 -out=west
@@ -55,29 +58,37 @@ directory of the first one:
     flags: &[
         Flag::list(
             "servers",
-            "Addresses or host names of the servers, separated by commas.",
+            "The IP addresses or host names of the servers, separated by commas. Required on the \
+             first run. On a later run, new servers are added to the existing ones.",
         ),
         Flag::list(
             "remove",
-            "Servers to drop from the directories, separated by commas.",
+            "The servers to remove from the configuration, separated by commas.",
         ),
         Flag::text(
             "out",
-            "Directory to write into. It keeps the key of the CA.",
+            "The directory to write to. Required. Keep it safe: it contains the CA's private \
+             key, and later runs need it.",
         ),
-        Flag::text("datacenter", "Datacenter; dc1 by default."),
+        Flag::text("datacenter", "The name of the datacenter. Defaults to dc1."),
         Flag::text(
             "primary",
-            "The -out directory of the primary datacenter, for a secondary one.",
+            "The -out directory of the primary datacenter, if you are adding a secondary one. By \
+             default, the new datacenter is a primary.",
         ),
-        Flag::text("domain", "Domain of the cluster; consul by default."),
+        Flag::text(
+            "domain",
+            "The DNS domain of the cluster. Defaults to consul.",
+        ),
         Flag::text(
             "encrypt",
-            "Gossip key to write into all directories, as after \"keyring -use\".",
+            "The gossip key to write to all directories, for example after you have rotated it \
+             with \"keyring -use\". By default, the first run generates a key, and later runs \
+             keep it.",
         ),
         Flag::uint(
             "days",
-            "Days for which the certificates of servers are valid; 365 by default.",
+            "The number of days for which new server certificates are valid. Defaults to 365.",
         ),
     ],
     run: Run::Flags(run),
@@ -192,12 +203,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // gossip key or the primary datacenter has changed.
     let has_other_changes = has_new_key || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
-        console.print(&summary(
-            console.program(),
-            &out,
-            &changes,
-            management_token,
-        ));
+        console.print(&summary(console, &out, &changes, management_token));
     }
     console.print(&setup_primary::advice(
         console.program(),
@@ -205,7 +211,30 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         primary_change,
     ));
     console.print(&removal_advice(&removed, lowered_bootstrap_expect));
+    let has_new_servers = is_first_run || plan.servers != earlier_servers;
+    if has_new_servers && let Some(warning) = even_servers_warning(plan.servers.len()) {
+        console.error_lines(&warning);
+    }
     Ok(())
+}
+
+/// Returns a warning if the number of servers is even. A cluster needs a majority of its servers,
+/// so the last of an even number adds no tolerance for failures.
+fn even_servers_warning(servers: usize) -> Option<String> {
+    let problem = match servers {
+        2 => "with 2 servers, the cluster stops if either one fails".to_owned(),
+        _ if servers.is_multiple_of(2) => format!(
+            "{servers} servers survive no more failures than {} do",
+            servers.saturating_sub(1)
+        ),
+        _ => return None,
+    };
+    Some(format!(
+        "\nWarning: {problem}.\n\
+         A majority of the servers must be running, so use an odd number, usually 3 or 5.\n\
+         See {}",
+        Page::PRODUCTION
+    ))
 }
 
 fn out_folder(flags: &Parsed) -> Result<Folder, Failure> {
@@ -439,7 +468,7 @@ fn change_gossip_key(
 
 /// Lists the changed directories, and tells the operator what to do with them.
 fn summary(
-    program: &str,
+    console: &Console,
     out: &Folder,
     changes: &[ChangedFolder],
     management_token: Option<Uuid>,
@@ -448,6 +477,7 @@ fn summary(
         return "Nothing to do: no server is new, and no certificate expires within 60 days.\n"
             .to_owned();
     }
+    let program = console.program();
     let has_change = |change: Change| changes.iter().any(|folder| folder.change == change);
     let mut rows = Vec::new();
     for folder in changes {
@@ -479,9 +509,10 @@ fn summary(
         ca.display()
     );
     if let Some(token) = management_token {
+        let variable = console.variable_in_effect("CONSUL_HTTP_TOKEN");
         text += &format!(
             "\nThe management token has all permissions. It is shown only once:\n  \
-             export CONSUL_HTTP_TOKEN={token}\n"
+             export {variable}={token}\n"
         );
     }
     text

@@ -1,6 +1,6 @@
 //! The hints and warnings that need no running agent.
 
-use super::run_as;
+use super::{check_refused, run_as};
 
 #[test]
 fn a_command_without_an_agent_names_the_address_and_what_to_do() {
@@ -25,4 +25,53 @@ fn a_command_without_an_agent_names_the_address_and_what_to_do() {
 fn the_hint_names_the_flag_that_gave_the_address() {
     let (_, _, errors) = run_as("tribune", "migrate status -tribune-addr=127.0.0.1:1");
     assert!(errors.contains("pass -tribune-addr=HOST:PORT."), "{errors}");
+}
+
+#[test]
+fn setup_warns_when_the_number_of_servers_becomes_even() {
+    let directory = tempfile::tempdir().unwrap();
+    for (flag, warning) in [
+        ("-servers=a,b", Some("with 2 servers, the cluster stops")),
+        ("-servers=a,b", None),
+        ("-servers=c", None),
+        (
+            "-servers=d",
+            Some("4 servers survive no more failures than 3"),
+        ),
+        ("-remove=a", None),
+    ] {
+        let line = format!("setup {flag} -out={}", directory.path().display());
+        let (code, _, errors) = run_as("tribune", &line);
+        assert_eq!(code, 0, "{errors}");
+        match warning {
+            Some(warning) => assert!(errors.contains(warning), "{flag}: {errors}"),
+            None => assert_eq!(errors, "", "{flag}"),
+        }
+    }
+}
+
+#[test]
+fn check_flags_that_cannot_work_are_refused() {
+    for (flags, error) in [
+        (
+            "-check-ttl=1s -check-interval=1s",
+            "-check-interval and -check-timeout need -check-http or -check-tcp",
+        ),
+        (
+            "-check-ttl=1s -check-tcp=localhost:1",
+            "Only one of -check-http, -check-tcp and -check-ttl may be given. For several checks, \
+             define the service in a file",
+        ),
+        ("-check-ttl=0s", "-check-ttl must be greater than zero"),
+        (
+            "-check-http=/health",
+            "Invalid -check-http: \"/health\" does not start with http:// or https://",
+        ),
+        (
+            "-check-tcp=localhost",
+            "Invalid -check-tcp: address localhost: missing port in address",
+        ),
+    ] {
+        check_refused(&format!("services register -name=web {flags}"), 1, error);
+    }
 }

@@ -20,7 +20,8 @@ fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
     );
     output
         .split_once("CONSUL_HTTP_TOKEN=")
-        .map(|(_, token)| token.trim().to_owned())
+        .and_then(|(_, rest)| rest.lines().next())
+        .map(str::to_owned)
 }
 
 pub fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
@@ -464,7 +465,8 @@ fn a_second_datacenter_finds_the_services_of_the_first_and_can_become_the_primar
     );
     run(&west, "setup -out=out -primary=out");
     let advice = run(&east, &format!("{demote} -servers={}", ip(3)));
-    let secret = advice.split_once("-secret=").unwrap().1.trim();
+    let (_, rest) = advice.split_once("-secret=").unwrap();
+    let secret = rest.lines().next().unwrap();
     assert!(
         advice.contains(&format!("replication = {secret:?}")),
         "{advice}"
