@@ -1,0 +1,870 @@
+# Traffic in the mesh, the state of proxies, and dry runs of configuration entries.
+paths:
+  /v1/connect/traffic:
+    get:
+      tags: [Mesh traffic and proxies]
+      operationId: listMeshTraffic
+      summary: List who calls whom
+      description: |
+        Lists the pairs of services that call each other or are configured to, with the calls of
+        the last minute and the intention that applies. The response has only the destinations
+        whose intentions the token may read. For TCP, each connection counts as a call.
+
+        These calls count as errors:
+
+        - a response with a 5xx status, or with gRPC status 2, 4, 13, 14 or 15
+        - a response whose body breaks off
+        - a call that fails in the caller's proxy
+        - a request that the client sends in full and then abandons after at least half a second
+          without a response, such as a cancelled long poll
+        - a TCP connection that breaks before the destination's first byte
+
+        A denied call is not an error. However, if the destination's TCP proxy is older than 0.5,
+        its callers count a broken connection, although the pair is not failing. A timeout while
+        the client is slow to read is not an error either. The exception is the destination's
+        `local_request_timeout_ms`, because the caller's proxy may see only a body that breaks
+        off.
+
+        A pair is failing if at least three calls and 5 percent of its calls fail within ten
+        seconds. It is also failing after three failures in a row that are at most a minute apart.
+        A rare caller stays failing until a call succeeds, or for twice the pause between its
+        calls, up to a minute.
+
+        Envoy does not report calls, and neither does a proxy without its agent or a valid token.
+        If an agent has more than 12 such proxies, none of its proxies counts as reporting. Calls
+        to a service that does not report, or to another datacenter, are counted here only around
+        errors, by Tribune's built-in proxies on the calling side.
+
+        The leader holds the statistics in memory, so an election clears them.
+      parameters:
+        - name: service
+          in: query
+          description: >-
+            Selects the pairs of this service, and adds their last hour. The token must
+            be able to read the service. The selection ignores a sidecar that also sets
+            `Connect.Native`, since it gets no calls for its service.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The pairs and their services.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/MeshTraffic'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          description: The mesh is disabled, or there is no leader.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/dry-run/config:
+    put:
+      tags: [Mesh traffic and proxies]
+      operationId: dryRunConfigEntry
+      summary: Preview a write of a configuration entry
+      description: |
+        Takes the same request as `PUT /v1/config`, but writes nothing. The servers validate the
+        entry together with the entries that it depends on. If the entry is malformed or would be
+        rejected, the status is still 200 and `Refused` gives the reason.
+      parameters:
+        - name: cas
+          in: query
+          description: >-
+            Checks that the stored entry has this modify index. With `0`, the entry must
+            not exist.
+          schema:
+            type: integer
+            minimum: 0
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      requestBody:
+        description: The configuration entry, as for `PUT /v1/config`.
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        '200':
+          description: What the write would do.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ConfigEntryDryRun'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          description: The body arrived too slowly.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '501':
+          description: A server runs an older version that does not support this request.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/xds:
+    get:
+      tags: [Mesh traffic and proxies]
+      operationId: listXdsClients
+      summary: List this agent's xDS clients
+      description: |
+        Lists the Envoy proxies and gRPC clients that get their configuration from this agent. Use
+        it to find a client that has rejected its configuration or is still waiting for it.
+        `tribune why xds` prints the same list.
+      parameters:
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The connected clients.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/XdsClientStatus'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/connect/updates:
+    get:
+      tags: [Mesh traffic and proxies]
+      operationId: streamProxyUpdates
+      summary: Stream the configuration of a built-in proxy
+      description: |
+        `tribune connect proxy` uses this endpoint to get its configuration, its certificates and
+        the instances of its upstreams. Other programs have no need to call it.
+
+        The response is a stream with one JSON value on each line. While nothing changes, the
+        agent sends an empty line every five seconds. The stream contains private keys, so the
+        request is denied if `block_endpoints` covers `/v1/agent/connect/ca/leaf/`.
+      parameters:
+        - name: id
+          in: query
+          description: >-
+            The ID of a proxy that is registered with this agent. Give either `id` or `service`.
+          schema:
+            type: string
+        - name: service
+          in: query
+          description: The JSON definition of a sidecar that is not registered.
+          schema:
+            type: string
+        - name: format
+          in: query
+          description: >-
+            The newest version of the stream's format that the proxy understands. The current
+            version is 3, in which the proxy confirms each configuration with a report.
+          schema:
+            type: integer
+            minimum: 0
+            default: 1
+        - name: running
+          in: query
+          description: >-
+            Says that the proxy is already running and is reconnecting. Only the presence
+            of the parameter counts.
+          schema:
+            type: boolean
+      responses:
+        '200':
+          description: >-
+            The stream. The schema describes one line. The string `Unregistered` tells a
+            proxy that it is no longer registered, and should drain its listeners.
+          content:
+            application/x-ndjson:
+              schema:
+                anyOf:
+                  - $ref: '#/components/schemas/ProxyUpdate'
+                  - type: string
+                    enum: [Unregistered]
+        '400':
+          description: The instance is not a proxy, or `service` is not a sidecar in JSON.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          description: This agent has no proxy with that ID.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          description: The mesh is disabled, or there is no leader.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/connect/report:
+    put:
+      tags: [Mesh traffic and proxies]
+      operationId: reportProxyState
+      summary: Report the state of a built-in proxy
+      description: |
+        `tribune connect proxy` uses this endpoint to send its state and its counts of calls. The
+        agent passes the counts to the leader, where `GET /v1/connect/traffic` reads them. Other
+        programs have no need to call it.
+      requestBody:
+        description: One report.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ProxyReport'
+      responses:
+        '200':
+          description: The agent has accepted the report.
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          description: The body arrived too slowly.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+components:
+  schemas:
+    MeshTraffic:
+      type: object
+      description: The calls between the services of the mesh.
+      required: [DefaultAction, Pairs, Services]
+      properties:
+        DefaultAction:
+          type: string
+          enum: [allow, deny]
+          description: What happens to a call if no intention applies.
+        Pairs:
+          type: array
+          items:
+            $ref: '#/components/schemas/MeshTrafficPair'
+          description: One entry for each caller and destination.
+        Incomplete:
+          type: array
+          items:
+            type: string
+          description: >-
+            The services that have more callers than are counted. `*` means that any service
+            may be affected.
+        Services:
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/MeshTrafficService'
+          description: The registered services that appear in `Pairs`, by name.
+        Via:
+          type: array
+          items:
+            $ref: '#/components/schemas/MeshRoutedCaller'
+          description: >-
+            The callers whose calls for the service are routed to other services. Only with
+            `service`.
+        Now:
+          type: integer
+          minimum: 0
+          description: The current time on the leader, in seconds since 1970.
+        Since:
+          type: integer
+          minimum: 0
+          description: >-
+            The start of the period that the statistics cover, in seconds since 1970.
+        Step:
+          type: integer
+          minimum: 0
+          description: The length of the interval of each point, in seconds.
+    MeshTrafficPair:
+      type: object
+      description: >-
+        The calls from one service to another. The counts cover the last minute, or the
+        time from `Since` if that is shorter.
+      required:
+        - Source
+        - Destination
+        - Declared
+        - Observed
+        - Requests
+        - Errors
+        - Denied
+        - Action
+        - Intention
+      properties:
+        Source:
+          type: string
+          description: The calling service.
+        Destination:
+          type: string
+          description: The called service.
+        Datacenter:
+          type: string
+          description: The destination's datacenter, if it is another one.
+        Declared:
+          type: boolean
+          description: True if a proxy of the source is configured to call the destination.
+        Observed:
+          type: boolean
+          description: >-
+            True if a proxy of the destination has allowed a call from the source.
+        Requests:
+          type: integer
+          minimum: 0
+          description: The number of calls, including failed calls but not denied ones.
+        Errors:
+          type: integer
+          minimum: 0
+          description: The number of failed calls.
+        Denied:
+          type: integer
+          minimum: 0
+          description: The number of calls that intentions denied.
+        P50Ms:
+          type: number
+          description: >-
+            The median time until the headers of a response, in milliseconds. It is measured
+            at the destination's proxy, to within 13 percent. Omitted for TCP.
+        P99Ms:
+          type: number
+          description: >-
+            The 99th percentile of the time until the headers of a response, in milliseconds.
+        Action:
+          type: string
+          enum: [allow, deny, http]
+          description: >-
+            Whether the calls are allowed. `http` means that the intention decides on each
+            request separately.
+        Intention:
+          type: string
+          description: >-
+            The name of the intention that applies. Empty if the default applies.
+        FailingSince:
+          type: string
+          format: date-time
+          description: >-
+            When the calls began to fail. Present only while the pair is failing.
+        Cause:
+          type: string
+          description: >-
+            How the calls fail, such as `no healthy instance`. Present only while the pair
+            is failing.
+        Hour:
+          $ref: '#/components/schemas/MeshCallTotals'
+          description: The calls from `Since` until `Now`. Only with `service`.
+        Points:
+          type: array
+          items:
+            $ref: '#/components/schemas/MeshCallPoint'
+          description: >-
+            The calls in each `Step` of that period. Intervals without calls are left out.
+            Only with `service`.
+    MeshCallTotals:
+      type: object
+      description: The calls of the last hour.
+      required: [Requests, Errors, Denied]
+      properties:
+        Requests:
+          type: integer
+          minimum: 0
+          description: The number of calls, including failed calls but not denied ones.
+        Errors:
+          type: integer
+          minimum: 0
+          description: The number of failed calls.
+        Denied:
+          type: integer
+          minimum: 0
+          description: The number of calls that intentions denied.
+        P50Ms:
+          type: number
+          description: >-
+            The median time until the headers of a response, in milliseconds. It is measured
+            at the destination's proxy, to within 13 percent. Omitted for TCP.
+        P99Ms:
+          type: number
+          description: >-
+            The 99th percentile of the time until the headers of a response, in milliseconds.
+    MeshCallPoint:
+      type: object
+      description: The calls of one interval.
+      required: [Time, Requests, Errors, Denied]
+      properties:
+        Time:
+          type: integer
+          minimum: 0
+          description: The start of the interval, in seconds since 1970.
+        Requests:
+          type: integer
+          minimum: 0
+          description: The number of calls, including failed calls but not denied ones.
+        Errors:
+          type: integer
+          minimum: 0
+          description: The number of failed calls.
+        Denied:
+          type: integer
+          minimum: 0
+          description: The number of calls that intentions denied.
+        P50Ms:
+          type: number
+          description: >-
+            The median time until the headers of a response, in milliseconds. It is measured
+            at the destination's proxy, to within 13 percent. Omitted for TCP.
+        P99Ms:
+          type: number
+          description: >-
+            The 99th percentile of the time until the headers of a response, in milliseconds.
+    MeshTrafficService:
+      type: object
+      description: A service that makes or receives calls.
+      required: [Status, Kind, IsCounted]
+      properties:
+        Status:
+          type: string
+          enum: [passing, warning, critical]
+          description: The health of the service, including its sidecars.
+        Kind:
+          type: string
+          description: The kind of a gateway or proxy. Empty for an ordinary service.
+        IsCounted:
+          type: boolean
+          description: >-
+            True if all of the service's proxies report calls, or if one has reported a
+            call and still reports. Otherwise the service may have callers that are not
+            listed.
+        Reporting:
+          type: string
+          enum: [all, some, none]
+          description: >-
+            How many of the running proxies report calls. A token that cannot read all instances
+            gets `some` instead of `all`. With `service`, only the instances of that service
+            and its neighbours count for this. Omitted if you ask another datacenter, and
+            for proxies without an agent.
+    MeshRoutedCaller:
+      type: object
+      description: >-
+        A caller whose calls are routed to other services, and counted there.
+      required: [Source, Targets]
+      properties:
+        Source:
+          type: string
+          description: The calling service.
+        Targets:
+          type: array
+          items:
+            type: string
+          description: The services in this datacenter that receive the calls.
+        RemoteTargets:
+          type: array
+          items:
+            $ref: '#/components/schemas/MeshRemoteTarget'
+          description: The services in other datacenters that receive the calls.
+    MeshRemoteTarget:
+      type: object
+      description: A service in another datacenter.
+      required: [Service, Datacenter]
+      properties:
+        Service:
+          type: string
+          description: The name of the service.
+        Datacenter:
+          type: string
+          description: The name of the datacenter.
+    ConfigEntryDryRun:
+      type: object
+      description: What writing a configuration entry would do.
+      required: [Refused, Entry, Warnings]
+      properties:
+        Refused:
+          type: string
+          description: Why the write would be refused. Empty if it would succeed.
+        Entry:
+          type: [object, 'null']
+          description: >-
+            The entry as the servers would store it, with its defaults. It is `null` if
+            the write would be refused.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: >-
+            The warnings that the write would return, for example about settings that have
+            no effect.
+    XdsClientStatus:
+      type: object
+      description: >-
+        One xDS connection, or a problem that the agent has found with a proxy.
+      required:
+        - ID
+        - Address
+        - Program
+        - Proxy
+        - Updates
+        - WaitsFor
+        - Warnings
+        - Rejections
+      properties:
+        ID:
+          type: string
+          description: The ID of the proxy or client.
+        Address:
+          type: string
+          description: >-
+            The client's network address. Empty in an entry that only has a `State`.
+        Program:
+          type: string
+          description: The program that the client says it is.
+        Proxy:
+          type: boolean
+          description: True for a proxy, and false for a gRPC client.
+        Updates:
+          type: integer
+          minimum: 0
+          description: The number of responses that the agent has sent to the client.
+        WaitsFor:
+          type: string
+          description: >-
+            What the agent needs before it can send a complete configuration. Empty if the
+            configuration is complete.
+        Warnings:
+          type: array
+          items:
+            type: string
+          description: >-
+            Why calls may fail although the client has its configuration, such as an upstream
+            without a healthy instance.
+        Rejections:
+          type: object
+          additionalProperties:
+            type: string
+          description: >-
+            The errors with which the client rejected resources, by resource type.
+        State:
+          $ref: '#/components/schemas/ProxyFault'
+          description: >-
+            What is wrong with the proxy. Only from `GET /v1/node/load-balancers/{node}`.
+    ProxyFault:
+      type: object
+      description: What is wrong with a proxy.
+      properties:
+        Outdated:
+          type: string
+          description: >-
+            Why the proxy may have an old configuration, or that it hangs or cannot open
+            a port.
+        Revoked:
+          type: boolean
+          description: >-
+            True if the proxy's token has expired, was deleted or has lost its permission.
+        Forbidden:
+          type: array
+          items:
+            type: string
+          description: >-
+            The services that the proxy should call or serve, but for which its token lacks
+            permission.
+    ProxyUpdate:
+      type: object
+      description: One update for a built-in proxy. It has exactly one of these fields.
+      properties:
+        Plan:
+          type: object
+          description: >-
+            The proxy's listeners, routes and intentions, in an internal format that depends
+            on `format`.
+        Certificate:
+          $ref: '#/components/schemas/ProxyCertificateUpdate'
+          description: A new certificate.
+        Instances:
+          $ref: '#/components/schemas/ProxyInstancesUpdate'
+          description: The current instances of an upstream.
+        Problem:
+          type: string
+          description: >-
+            Why a part of the configuration is missing or outdated. The proxy keeps what
+            it has.
+        Unavailable:
+          $ref: '#/components/schemas/ProxyInstanceSource'
+          description: A group of instances that the agent cannot fetch at the moment.
+        Revoked:
+          $ref: '#/components/schemas/ProxyRevocation'
+          description: >-
+            Says that the proxy's token is no longer valid. The proxy still gets new intentions,
+            but no new routes, instances or certificates.
+    ProxyCertificateUpdate:
+      type: object
+      description: The certificate of a service.
+      required: [service, chain, key, trust_domain, roots]
+      properties:
+        service:
+          type: string
+          description: The name of the service.
+        chain:
+          type: string
+          description: The certificate chain in PEM format.
+        key:
+          type: string
+          description: The private key in PEM format.
+        trust_domain:
+          type: string
+          description: The trust domain of the mesh.
+        roots:
+          type: string
+          description: The trusted root certificates in PEM format.
+    ProxyInstancesUpdate:
+      type: object
+      description: The instances of an upstream.
+      required: [source, service, rows, left]
+      properties:
+        source:
+          $ref: '#/components/schemas/ProxyInstanceSource'
+          description: The group of instances that this update is for.
+        service:
+          type: string
+          description: The service name in the certificates of the instances.
+        rows:
+          type: string
+          description: >-
+            The instances, as the JSON text that `/v1/health/service/` would return.
+        left:
+          type: array
+          items:
+            type: string
+          description: The nodes that ran an instance and have since left the cluster.
+    ProxyInstanceSource:
+      type: object
+      description: How a group of instances is looked up.
+      required: [kind, name, datacenter, filter, only_passing]
+      properties:
+        kind:
+          type: string
+          enum: [Address, Mesh, PreparedQuery, Catalog]
+          description: >-
+            Whether the group is a fixed address, a service's mesh endpoints, the result
+            of a prepared query, or a service's own instances.
+        name:
+          type: string
+          description: The service, the prepared query, or `host:port`.
+        datacenter:
+          type: string
+          description: The datacenter of the instances.
+        filter:
+          type: string
+          description: An expression that selects the instances.
+        only_passing:
+          type: boolean
+          description: True if instances with a warning are left out.
+    ProxyRevocation:
+      type: object
+      description: Says that a proxy's token is no longer valid.
+      required: [trust_domain]
+      properties:
+        trust_domain:
+          type: string
+          description: The trust domain of the mesh.
+    ProxyReport:
+      type: object
+      description: >-
+        One report from a built-in proxy. It has exactly one of these fields.
+      properties:
+        Listening:
+          type: string
+          description: >-
+            The ID of a proxy that has opened a port. The agent runs the proxy's checks
+            at once.
+        Applied:
+          type: integer
+          minimum: 0
+          description: The version of the configuration that the proxy has applied.
+        AppliedInPart:
+          type: array
+          prefixItems:
+            - type: integer
+              minimum: 0
+            - type: string
+          minItems: 2
+          maxItems: 2
+          description: >-
+            The version of a configuration that works only in part, and the reason.
+        Alive:
+          type: integer
+          minimum: 0
+          description: >-
+            A heartbeat, with the version of the current configuration. After the first
+            heartbeat, the agent expects one every three seconds.
+        Traffic:
+          $ref: '#/components/schemas/ProxyTrafficReport'
+          description: The calls since the last report.
+        Calls:
+          type: array
+          prefixItems:
+            - type: string
+            - type: array
+              items:
+                type: array
+                prefixItems:
+                  - type: string
+                  - $ref: '#/components/schemas/ProxyCallCounts'
+                minItems: 2
+                maxItems: 2
+          minItems: 2
+          maxItems: 2
+          description: >-
+            A shorter form of `Traffic`, with the name of a service and a list of its callers,
+            each with its counts.
+      minProperties: 1
+      maxProperties: 1
+      additionalProperties: false
+    ProxyTrafficReport:
+      type: object
+      description: What a proxy has counted for one service since its last report.
+      required: [service, received, sent]
+      properties:
+        service:
+          type: string
+          description: The name of the service.
+        received:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxyReceivedCalls'
+          description: The calls that the service received, for each caller.
+        sent:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxySentCalls'
+          description: The calls that the service made, for each destination.
+    ProxyCallCounts:
+      type: object
+      description: The calls from one service to another.
+      required: [requests, errors, denied, was_allowed]
+      properties:
+        requests:
+          type: integer
+          minimum: 0
+          description: The number of calls.
+        errors:
+          type: integer
+          minimum: 0
+          description: The number of failed calls.
+        denied:
+          type: integer
+          minimum: 0
+          description: The number of denied calls.
+        was_allowed:
+          type: boolean
+          description: True if the proxy has ever allowed a call between the two services.
+    ProxyReceivedCalls:
+      type: object
+      description: The calls from one caller, as the destination's proxy saw them.
+      required: [source, calls, late_errors, latencies]
+      properties:
+        source:
+          type: string
+          description: The calling service.
+        calls:
+          $ref: '#/components/schemas/ProxyCallCounts'
+          description: The counts.
+        late_errors:
+          type: integer
+          minimum: 0
+          description: >-
+            How many of the errors the caller's proxy also counts as `unanswered`.
+        latencies:
+          type: array
+          items:
+            type: array
+            prefixItems:
+              - type: integer
+                minimum: 0
+              - type: integer
+                minimum: 0
+            minItems: 2
+            maxItems: 2
+          description: >-
+            A histogram of the response times, as pairs of a bucket number and a count.
+            Empty for TCP.
+        cause:
+          type: [string, 'null']
+          description: >-
+            The cause of the last failure, or `null`. It is one of `NoInstance`, `AtLimit`,
+            `Unreachable`, `Timeout`, `Broken`, `ApplicationDown` and `ErrorResponses`.
+    ProxySentCalls:
+      type: object
+      description: The calls to one destination, as the caller's proxy saw them.
+      required:
+        - destination
+        - datacenter
+        - calls
+        - error_responses
+        - unreached
+        - unanswered
+      properties:
+        destination:
+          type: string
+          description: The called service.
+        datacenter:
+          type: string
+          description: The datacenter of the destination.
+        calls:
+          type: integer
+          minimum: 0
+          description: The number of calls, including failed ones.
+        error_responses:
+          type: integer
+          minimum: 0
+          description: The number of calls that got an error response.
+        unreached:
+          type: integer
+          minimum: 0
+          description: The number of calls that never reached the destination's proxy.
+        unanswered:
+          type: integer
+          minimum: 0
+          description: The number of calls that were sent, but got no complete response.
+        cause:
+          type: [string, 'null']
+          description: >-
+            The cause of the last failure, or `null`. It is one of `NoInstance`, `AtLimit`,
+            `Unreachable`, `Timeout`, `Broken`, `ApplicationDown` and `ErrorResponses`.

@@ -1,0 +1,950 @@
+# What is wrong and why, readiness, and the measurements of the last hour.
+paths:
+  /v1/status/problems:
+    get:
+      tags: [Diagnosis]
+      operationId: listProblems
+      summary: List what is wrong
+      description: |
+        Returns the problems of a datacenter, worst first. `tribune status` and the web UI show
+        the same list. Each cause is one entry, which names the services, callers and replicas
+        that fail because of it.
+
+        For a complete answer, the token needs `operator:read` and read access to all services,
+        intentions, nodes and keys. `Unchecked` says what could not be checked, and why. If no
+        server answers, the status is still 200, and the response reports that as a problem.
+      parameters:
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The problems.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ProblemReport'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/why/service/{service}:
+    get:
+      tags: [Diagnosis]
+      operationId: explainService
+      summary: Explain which instances clients get
+      description: |
+        Says for each instance of a service whether DNS and `passing` health queries return it,
+        and if not, why. `tribune why service` prints this response.
+
+        The agent adds what only it knows: the instances that it has not written to the catalog
+        yet, and the runs of its own checks. With `agent:read`, the response also includes the
+        agent's load balancers. An unknown service gets status 200, with `Known` set to false.
+      parameters:
+        - name: service
+          in: path
+          required: true
+          description: The name of the service.
+          schema:
+            type: string
+        - name: name
+          in: query
+          description: >-
+            The name of the service, if the path has none. Use it for a name that cannot
+            be part of a path.
+          schema:
+            type: string
+        - name: tag
+          in: query
+          description: >-
+            Explains a query for instances with this tag. You can repeat the parameter.
+          schema:
+            type: array
+            items:
+              type: string
+        - name: node
+          in: query
+          description: Selects the instances on this node.
+          schema:
+            type: string
+        - name: service-id
+          in: query
+          description: Selects the instances with this ID.
+          schema:
+            type: string
+        - name: fold
+          in: query
+          description: >-
+            Shows each instance together with its sidecar. Only the presence of the parameter
+            counts.
+          schema:
+            type: boolean
+        - name: limit
+          in: query
+          description: >-
+            Returns one page with at most this many instances. Instances that are not in
+            the catalog come first, and then the least healthy. By default, all instances
+            are returned.
+          schema:
+            type: integer
+            minimum: 0
+            maximum: 1000
+        - name: offset
+          in: query
+          description: With `limit`, how many instances to skip.
+          schema:
+            type: integer
+            minimum: 0
+            maximum: 4294967295
+            default: 0
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/index'
+        - $ref: '#/components/parameters/wait'
+        - $ref: '#/components/parameters/stale'
+        - $ref: '#/components/parameters/consistent'
+        - $ref: '#/components/parameters/cached'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The explanation.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ServiceExplanation'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/status/ready:
+    get:
+      tags: [Diagnosis]
+      operationId: readReadiness
+      summary: Check whether this agent is ready
+      description: |
+        Answers a readiness probe. A client agent is ready when it knows a leader. A server is
+        ready once the leader counts it as a healthy voter, so a rolling restart can then stop the
+        next server.
+      parameters:
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The agent is ready. The body is `true`.
+          content:
+            application/json:
+              schema:
+                type: boolean
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          description: The agent is not ready. The body gives the reason.
+          content:
+            application/json:
+              schema:
+                type: string
+            text/plain:
+              schema:
+                type: string
+  /v1/status/connection:
+    get:
+      tags: [Diagnosis]
+      operationId: readConnection
+      summary: Read which server this agent uses
+      description: |
+        Returns the addresses of the leader, and of the server that a client agent uses. The
+        endpoint works without a leader.
+      parameters:
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The addresses.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AgentConnection'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/operator/raft/election:
+    get:
+      tags: [Diagnosis]
+      operationId: readLastElection
+      summary: Read why the leader was elected
+      description: |
+        Says when and why the current leader took over.
+      parameters:
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The last election.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/LeaderElection'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/operator/trend:
+    get:
+      tags: [Diagnosis]
+      operationId: readClusterTrend
+      summary: Read the cluster's last hour
+      description: |
+        Returns the writes, commit latency, elections and disk use of the last hour.
+
+        Each server takes a measurement every ten seconds, so a shorter failure may not appear.
+        The history is in the memory of the server that answers, and starts again when that server
+        restarts.
+      parameters:
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The measurements.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ClusterTrend'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '501':
+          description: The server runs an older version that does not record the last hour.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/health/trend/{service}:
+    get:
+      tags: [Diagnosis]
+      operationId: readServiceTrend
+      summary: Read a service's last hour
+      description: |
+        Returns how many instances a service had during the last hour, and how many of them were
+        healthy. A token that cannot read all nodes gets no points.
+
+        Each server takes a measurement every ten seconds, so a shorter failure may not appear.
+        The history is in the memory of the server that answers, and starts again when that server
+        restarts.
+      parameters:
+        - name: service
+          in: path
+          required: true
+          description: The name of the service, which is case-sensitive here.
+          schema:
+            type: string
+        - name: name
+          in: query
+          description: >-
+            The name of the service, if the path has none. Use it for a name that cannot
+            be part of a path.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The measurements.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ServiceTrend'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '501':
+          description: The server runs an older version that does not record the last hour.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+components:
+  schemas:
+    ProblemReport:
+      type: object
+      description: The problems of a datacenter.
+      required: [Datacenter, Status, Total, Problems, Omitted, Unchecked]
+      properties:
+        Datacenter:
+          type: string
+          description: The datacenter that was checked.
+        Status:
+          type: string
+          enum: [well, warning, critical, unknown]
+          description: >-
+            The overall result. `unknown` means that no problem was found, but something
+            could not be checked.
+        Total:
+          type: integer
+          minimum: 0
+          description: The number of problems, including those in `Omitted`.
+        Problems:
+          type: array
+          items:
+            $ref: '#/components/schemas/ReportedProblem'
+          description: >-
+            The problems, worst first. The list has at most 100 of one kind, and 500 in
+            all.
+        Omitted:
+          type: array
+          items:
+            $ref: '#/components/schemas/OmittedProblems'
+          description: Counts of the problems that did not fit into the list.
+        Unchecked:
+          type: array
+          items:
+            $ref: '#/components/schemas/UncheckedAreas'
+          description: What could not be checked, or only in part.
+    ReportedProblem:
+      type: object
+      description: >-
+        One cause, with everything that follows from it. Fields that do not apply to its
+        kind are omitted.
+      required: [ID, Kind, Severity, Summary, Cause, NextStep]
+      properties:
+        ID:
+          type: string
+          description: >-
+            An ID that is the same on every server for as long as the problem lasts.
+        Kind:
+          type: string
+          description: >-
+            The kind of problem, such as `service-failing`. Later releases may add kinds.
+        Severity:
+          type: string
+          enum: [critical, warning]
+          description: How serious the problem is.
+        Summary:
+          type: string
+          description: The problem in one sentence.
+        Cause:
+          type: string
+          description: >-
+            The cause. It may contain the output of a check, with any characters.
+        Output:
+          type: string
+          description: The output of that check alone.
+        Since:
+          type: string
+          format: date-time
+          description: >-
+            When the problem began or, if that is unknown, when the server first saw it.
+        NextStep:
+          type: string
+          description: What to do about the problem.
+        Command:
+          type: string
+          description: A shell command for the next step.
+        Service:
+          type: string
+          description: The service that the problem is about.
+        Node:
+          type: string
+          description: The node that the problem is about.
+        ServiceID:
+          type: string
+          description: The ID of the instance on `Node` that the cause is about.
+        Check:
+          type: string
+          description: The name of the check that the cause is about.
+        Caller:
+          type: string
+          description: The service whose calls fail or are denied.
+        Datacenter:
+          type: string
+          description: The other datacenter that the problem is about.
+        Prefix:
+          type: string
+          description: The prefix of the keys that the problem is about.
+        Certificate:
+          type: string
+          description: The host or the file of a load balancer's certificate.
+        Expires:
+          type: string
+          description: The day on which a certificate expires, in UTC.
+        Count:
+          type: integer
+          minimum: 0
+          description: How many of the `Total` instances have the problem.
+        Total:
+          type: integer
+          minimum: 0
+          description: The number of instances of the service, or on the node.
+        IsFlapping:
+          type: boolean
+          description: True if the check keeps changing its status.
+        Nodes:
+          $ref: '#/components/schemas/ProblemNames'
+          description: The nodes that have the problem.
+        Unavailable:
+          $ref: '#/components/schemas/ProblemNames'
+          description: The services that the problem leaves without a healthy instance.
+        Affected:
+          $ref: '#/components/schemas/ProblemNames'
+          description: The services that are affected, but still have a healthy instance.
+        Callers:
+          $ref: '#/components/schemas/ProblemNames'
+          description: The services whose calls fail because of the problem.
+        Calls:
+          type: string
+          description: How those calls fail, unless `Cause` already says so.
+        Copies:
+          $ref: '#/components/schemas/ProblemNames'
+          description: The replicas that do not follow their source because of the problem.
+    ProblemNames:
+      type: object
+      description: A list of names that may be shortened.
+      required: [Names, Count]
+      properties:
+        Names:
+          type: array
+          items:
+            type: string
+          description: The first few names.
+        Count:
+          type: integer
+          minimum: 0
+          description: The number of all names.
+    OmittedProblems:
+      type: object
+      description: Problems of one kind that did not fit into the response.
+      required: [Kind, Severity, Count]
+      properties:
+        Kind:
+          type: string
+          description: The kind of the problems.
+        Severity:
+          type: string
+          enum: [critical, warning]
+          description: How serious the problems are.
+        Count:
+          type: integer
+          minimum: 0
+          description: How many were left out.
+    UncheckedAreas:
+      type: object
+      description: What could not be checked for one reason.
+      required: [Areas, Reason, Summary]
+      properties:
+        Areas:
+          type: array
+          items:
+            type: string
+          description: >-
+            The areas, out of `services`, `nodes`, `proxies`, `calls`, `configuration`,
+            `servers`, `disks`, `backups`, `certificates`, `releases`, `datacenters` and
+            `copies`. Later releases may add areas.
+        Reason:
+          type: string
+          description: >-
+            One of `permission`, `blocked` (by `block_endpoints`), `no-servers`, `no-leader`,
+            `leader-silent`, `old-servers`, `server-behind`, `not-asked` (a datacenter has
+            only just joined) and `not-reported` (some proxies report no calls). Later releases
+            may add reasons.
+        Detail:
+          type: string
+          description: >-
+            The missing permission, the datacenter that was not asked, or the nodes that
+            run Envoy.
+        Summary:
+          type: string
+          description: The areas and the reason in one sentence.
+    ServiceExplanation:
+      type: object
+      description: >-
+        The instances of a service, with the reasons why clients do or do not get them.
+      required: [Service, Known, Nearest, DnsOnlyPassing, Instances]
+      properties:
+        Service:
+          type: string
+          description: The name of the service.
+        Known:
+          type: boolean
+          description: False if neither the catalog nor this agent has the service.
+        Nearest:
+          type: array
+          items:
+            type: string
+          description: For an unknown service, up to three services with similar names.
+        Removed:
+          $ref: '#/components/schemas/InstanceRemoval'
+          description: >-
+            For an unknown service, the last time that this agent removed an instance of
+            it.
+        DnsOnlyPassing:
+          type: boolean
+          description: >-
+            The setting `dns_config.only_passing`. If true, DNS leaves out instances with
+            a warning.
+        Instances:
+          type: array
+          items:
+            $ref: '#/components/schemas/InstanceExplanation'
+          description: The instances.
+        Total:
+          type: integer
+          minimum: 0
+          description: The number of instances on all pages. Only with `limit`.
+        Balancers:
+          type: array
+          items:
+            $ref: '#/components/schemas/LoadBalancedService'
+          description: The service as this agent's load balancers see it.
+        SidecarsUnknown:
+          type: boolean
+          description: >-
+            True if you asked for `fold`, but no server was available to list the sidecars.
+    InstanceRemoval:
+      type: object
+      description: >-
+        An instance that the agent removed, because a check was critical for longer than
+        `DeregisterCriticalServiceAfter`.
+      required: [ID, CheckID, Ago]
+      properties:
+        ID:
+          type: string
+          description: The ID of the instance.
+        CheckID:
+          type: string
+          description: The ID of the check.
+        Ago:
+          type: string
+          description: The time since the removal, such as `2m30s`.
+    InstanceExplanation:
+      type: object
+      description: One instance, and whether clients get it.
+      required:
+        - Node
+        - ID
+        - Address
+        - Port
+        - Tags
+        - Weight
+        - Passing
+        - DNS
+        - Checks
+        - Meta
+        - Weights
+      properties:
+        Node:
+          type: string
+          description: The node of the instance.
+        ID:
+          type: string
+          description: The ID of the instance.
+        Address:
+          type: string
+          description: >-
+            The address that clients get, which is the instance's own or its node's.
+        Port:
+          type: integer
+          description: The port of the instance.
+        Tags:
+          type: array
+          items:
+            type: string
+          description: The tags of the instance.
+        Weight:
+          type: integer
+          description: The instance's current weight in DNS.
+        Passing:
+          $ref: '#/components/schemas/InstanceEligibility'
+          description: Whether health queries with `passing` return the instance.
+        DNS:
+          $ref: '#/components/schemas/InstanceEligibility'
+          description: Whether DNS returns the instance.
+        Checks:
+          type: array
+          items:
+            $ref: '#/components/schemas/ExplainedCheck'
+          description: The checks of the instance and of its node.
+        Kind:
+          type: string
+          description: The kind of a proxy or gateway, such as `connect-proxy`.
+        Meta:
+          type: object
+          additionalProperties:
+            type: string
+          description: The metadata of the instance.
+        Weights:
+          $ref: '#/components/schemas/ExplainedWeights'
+          description: The weights that the instance was registered with.
+        Region:
+          type: string
+          description: The region of the instance.
+        Zone:
+          type: string
+          description: The zone of the instance.
+        SidecarOf:
+          type: string
+          description: For a sidecar, the service that it serves.
+        Sidecar:
+          $ref: '#/components/schemas/ExplainedSidecar'
+          description: The instance's sidecar. Only with `fold`.
+    ExplainedWeights:
+      type: object
+      description: The DNS weights of an instance.
+      required: [Passing, Warning]
+      properties:
+        Passing:
+          type: integer
+          description: The weight while all checks pass.
+        Warning:
+          type: integer
+          description: The weight while a check has a warning.
+    ExplainedSidecar:
+      type: object
+      description: The sidecar of an instance.
+      required: [ID, Service, Status, Port]
+      properties:
+        ID:
+          type: string
+          description: The ID of the sidecar.
+        Service:
+          type: string
+          description: The sidecar's own service name.
+        Status:
+          type: string
+          enum: [passing, warning, critical]
+          description: The health of the sidecar, without its alias check.
+        Port:
+          type: integer
+          description: The port of the sidecar.
+        Output:
+          type: string
+          description: >-
+            The first 1,024 bytes of the output of its worst check. Omitted if all checks
+            pass.
+    InstanceEligibility:
+      type: object
+      description: Whether one kind of lookup returns an instance.
+      required: [In, Reasons]
+      properties:
+        In:
+          type: boolean
+          description: True if the lookup returns the instance.
+        Reasons:
+          type: array
+          items:
+            $ref: '#/components/schemas/ExclusionReason'
+          description: Why the lookup leaves the instance out. Empty if `In` is true.
+        Notes:
+          type: array
+          items:
+            type: string
+          description: Remarks, for example that only some clients can find the instance.
+    ExclusionReason:
+      type: object
+      description: One reason why a lookup leaves out an instance.
+      required: [Kind]
+      properties:
+        Kind:
+          type: string
+          enum:
+            - node-maintenance
+            - service-maintenance
+            - node-check
+            - service-check
+            - missing-tag
+            - not-for-dns
+            - not-in-catalog
+          description: >-
+            The kind of reason. `not-for-dns` means that DNS cannot return the instance's
+            name or address. `not-in-catalog` means that the agent has the registration,
+            but has not written it to the catalog yet.
+        Notes:
+          type: string
+          description: >-
+            For `node-maintenance` and `service-maintenance`, the reason for the maintenance.
+        CheckID:
+          type: string
+          description: For `node-check` and `service-check`, the ID of the check.
+        Status:
+          type: string
+          description: For `node-check` and `service-check`, the status of the check.
+        Tag:
+          type: string
+          description: For `missing-tag`, the requested tag that the instance lacks.
+        Why:
+          type: string
+          description: >-
+            For `not-for-dns`, what is wrong. For example, DNS reads the name `api.v1` as
+            the tag `api` of a service `v1`.
+    ExplainedCheck:
+      type: object
+      description: A check of an instance or of its node.
+      required: [CheckID, Name, Type, ServiceID, Status, Output, Notes]
+      properties:
+        CheckID:
+          type: string
+          description: The ID of the check.
+        Name:
+          type: string
+          description: The name of the check.
+        Type:
+          type: string
+          description: The type of the check, such as `http` or `ttl`.
+        ServiceID:
+          type: string
+          description: The ID of the check's instance. Empty for a node check.
+        Status:
+          type: string
+          description: The status of the check.
+        Output:
+          type: string
+          description: The output of the check.
+        Notes:
+          type: string
+          description: The notes of the check.
+        Runs:
+          $ref: '#/components/schemas/CheckRunDetails'
+          description: >-
+            The runs of the check. Present only if the agent that you ask runs it.
+    CheckRunDetails:
+      type: object
+      description: >-
+        When a check has run, and with what results. Times are durations such as `1.5s`,
+        measured from the response.
+      required:
+        - Results
+        - SuccessesInARow
+        - FailuresInARow
+        - Transitions
+        - Untold
+      properties:
+        Results:
+          type: integer
+          minimum: 0
+          description: The number of results since the check was registered.
+        Last:
+          $ref: '#/components/schemas/CheckLastRun'
+          description: The last completed run.
+        RunningFor:
+          type: string
+          description: How long the run that is in progress has taken so far.
+        NextDueIn:
+          type: string
+          description: The time until the next run.
+        ExpiresIn:
+          type: string
+          description: The time until a TTL check expires.
+        SuccessesInARow:
+          type: integer
+          minimum: 0
+          description: The number of consecutive successes.
+        FailuresInARow:
+          type: integer
+          minimum: 0
+          description: The number of consecutive failures.
+        Transitions:
+          type: integer
+          minimum: 0
+          description: How many times the status has changed.
+        DampedFor:
+          type: string
+          description: >-
+            How much longer the status cannot improve, because the check has been flapping.
+        RemovalIn:
+          type: string
+          description: >-
+            The time until the instance is deregistered, if the check stays critical.
+        Untold:
+          type: boolean
+          description: True while the catalog does not have the new status yet.
+        OtherPort:
+          type: integer
+          minimum: 0
+          description: The port that the check tests, if clients get a different one.
+    CheckLastRun:
+      type: object
+      description: The last completed run of a check.
+      required: [Ago, Took, Late, Found]
+      properties:
+        Ago:
+          type: string
+          description: The time since the run.
+        Took:
+          type: string
+          description: How long the run took.
+        Late:
+          type: string
+          description: How long after its due time the run started.
+        Found:
+          type: string
+          description: >-
+            The status that the run found. The check's status can differ, for example because
+            of `FailuresBeforeCritical`.
+    AgentConnection:
+      type: object
+      description: How an agent reaches the cluster.
+      required: [Server, Leader]
+      properties:
+        Server:
+          type: string
+          description: >-
+            The address of the server that a client agent uses. Empty on a server, and on
+            a client agent that has no server.
+        Leader:
+          type: string
+          description: The address of the leader. Empty if there is none.
+    LeaderElection:
+      type: object
+      description: How the current leader was elected.
+      required: [Leader, Previous, Since, Cause]
+      properties:
+        Leader:
+          type: string
+          description: The name of the leader.
+        Previous:
+          type: string
+          description: >-
+            The name of the previous leader. Empty if the leader has known no other since
+            it started.
+        Since:
+          type: string
+          format: date-time
+          description: When the leader took over.
+        Cause:
+          type: string
+          enum:
+            - start
+            - silence
+            - requested
+            - leaves
+            - stalled-disk
+            - full-disk
+            - unwritable-disk
+            - handed-over
+          description: >-
+            `start` means that the server had known no leader since it started. The other
+            causes describe the previous leader. It went silent (`silence`), was asked to
+            hand over (`requested`), was stopping or leaving (`leaves`), had a disk problem,
+            or gave no reason (`handed-over`).
+    ClusterTrend:
+      type: object
+      description: The last hour of a cluster.
+      required: [Server, Now, Points]
+      properties:
+        Server:
+          type: string
+          description: The name of the server that took the measurements.
+        Now:
+          type: integer
+          minimum: 0
+          description: The current time on that server, in seconds since 1970.
+        Points:
+          type: array
+          items:
+            $ref: '#/components/schemas/ClusterTrendPoint'
+          description: The measurements, oldest first.
+    ClusterTrendPoint:
+      type: object
+      description: The measurements of one interval.
+      required:
+        - Time
+        - WritesPerSecond
+        - CommitMs
+        - Elections
+        - HasLeader
+        - DiskUsedPercent
+      properties:
+        Time:
+          type: integer
+          minimum: 0
+          description: The end of the interval, in seconds since 1970.
+        WritesPerSecond:
+          type: number
+          description: >-
+            The rate of new Raft log entries, including those that the servers write themselves.
+        CommitMs:
+          type: [number, 'null']
+          description: >-
+            The mean time to commit and apply a write, in milliseconds. It is `null` if
+            there were no writes.
+        Elections:
+          type: integer
+          minimum: 0
+          description: The number of Raft terms that began in the interval.
+        HasLeader:
+          type: boolean
+          description: True if the server knew a leader.
+        DiskUsedPercent:
+          type: [number, 'null']
+          description: >-
+            How full the server's disk is, or `null` if the server stores nothing on disk.
+    ServiceTrend:
+      type: object
+      description: The last hour of a service.
+      required: [Now, Points]
+      properties:
+        Now:
+          type: integer
+          minimum: 0
+          description: The current time on the server, in seconds since 1970.
+        Points:
+          type: array
+          items:
+            $ref: '#/components/schemas/ServiceTrendPoint'
+          description: The oldest known counts, followed by one point for each change.
+    ServiceTrendPoint:
+      type: object
+      description: The number of instances from one time until the next point.
+      required: [Time, Passing, Total]
+      properties:
+        Time:
+          type: integer
+          minimum: 0
+          description: The time, in seconds since 1970.
+        Passing:
+          type: integer
+          minimum: 0
+          description: The number of instances whose own checks and node checks all pass.
+        Total:
+          type: integer
+          minimum: 0
+          description: The number of all instances.
