@@ -74,7 +74,7 @@ paths:
         description: A backup, as `GET /v1/snapshot` returns it.
         required: true
         content:
-          application/x-gzip:
+          application/octet-stream:
             schema:
               type: string
               format: binary
@@ -145,7 +145,7 @@ paths:
         description: A backup, as `GET /v1/snapshot` returns it.
         required: true
         content:
-          application/x-gzip:
+          application/octet-stream:
             schema:
               type: string
               format: binary
@@ -210,7 +210,7 @@ paths:
         description: A backup, as `GET /v1/snapshot` returns it.
         required: true
         content:
-          application/x-gzip:
+          application/octet-stream:
             schema:
               type: string
               format: binary

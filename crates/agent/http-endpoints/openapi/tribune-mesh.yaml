@@ -603,7 +603,7 @@ components:
           items:
             type: string
           description: >-
-            The services that the proxy should call or serve, but for which its token lacks
+            The services that the proxy should call or serve, but for which its token has no
             permission.
     ProxyUpdate:
       type: object
