@@ -1,5 +1,5 @@
 //! The routes of the HTTP API, and their handlers, grouped by resource. To add an endpoint, write a
-//! handler function and add a row to `routes.rs`.
+//! handler function, add a row to `routes.rs`, and describe the endpoint in `openapi/`.
 //!
 //! A handler makes no decisions about replicated data: it builds a command or a query, and encodes
 //! the answer. Handlers are therefore tested by sending requests, in `tests/requests/`. This crate
@@ -22,6 +22,7 @@ pub mod kv;
 mod last_contact;
 pub mod list;
 pub mod mesh;
+mod openapi;
 pub mod operator;
 pub mod prepared_query;
 mod routes;

@@ -1,7 +1,7 @@
 //! The table of routes. A route for an unsupported feature responds as Consul does when that
 //! feature is disabled, or with status 501.
-//! Invariant: each path pattern has exactly one row. To add a route, add a row here and a handler
-//! function to the module of its resource.
+//! Invariant: each path pattern has exactly one row. To add a route, add a row here, a handler
+//! function to the module of its resource, and a description to a file in `openapi/`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use tribune_state::acl::Resource::*;
 use crate::agent::services_and_checks as local;
 use crate::{
     acl, agent, any_node, catalog, coordinate, event, feed, health, internal_ui as internal, kv,
-    list, mesh, operator, prepared_query, session, status, txn, unsupported,
+    list, mesh, openapi, operator, prepared_query, session, status, txn, unsupported,
 };
 
 /// Turns a handler function, or the name of an unsupported feature, into a function pointer. The
@@ -81,6 +81,7 @@ routes! {
     "/robots.txt" Quick [GET: Open => unsupported::robots],
     "/debug/pprof/" Quick [GET: Needs(Operator, Read) => agent::pprof::serve],
     "/ui/" Long [GET: Rows(Service) => tribune_http_api::serve_ui::serve],
+    "/v1/openapi.json" Quick [GET: Open => openapi::document],
     "/v1/kv/" Quick [
         GET: Named(&[Key], Read) => kv::read,
         PUT: Named(&[Key], Write) => kv::put,

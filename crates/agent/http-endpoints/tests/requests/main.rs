@@ -20,6 +20,7 @@ mod metrics;
 mod operations;
 mod problems;
 mod reads;
+mod reference;
 mod routes;
 mod scripted;
 mod sessions;
