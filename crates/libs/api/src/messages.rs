@@ -5,7 +5,8 @@
 //! A transcript is a recording of requests to Consul with its responses. The comments name the
 //! transcript that each message comes from.
 //!
-//! Invariant: a message differs from its transcript only if docs/compat.md lists the difference.
+//! Invariant: a message differs from its transcript only if
+//! docs/reference/details/consul-differences.md lists the difference.
 
 // Consul's general HTTP responses. Source: Consul's behaviour, as recorded in
 // transcripts/status/paths.txt, kv/errors.txt.

@@ -1,7 +1,6 @@
 //! Which token an agent uses for each of its jobs.
 //!
-//! Source: docs/user/access/README.md, "Hand out tokens"; Consul 2.1 documentation, "Agent HTTP
-//! API".
+//! Source: docs/reference/details/access-control.md; Consul 2.1 documentation, "Agent HTTP API".
 
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! The two files through which a server's owner gets a token: `acl.initial_file`, and the file that
 //! allows another bootstrap.
 //!
-//! Source: docs/user/access/README.md, "When things change or fail".
+//! Source: docs/reference/details/access-control.md.
 
 use std::fs;
 

@@ -1,6 +1,6 @@
 //! Which settings the CA accepts, and which root they ask for.
 //!
-//! Source: docs/user/mesh/operating.md, "Certificates"; recording connect/ca.
+//! Source: docs/reference/details/mesh.md, "Certificates"; recording connect/ca.
 
 use std::time::Duration;
 

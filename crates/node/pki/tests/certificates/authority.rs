@@ -1,7 +1,7 @@
 //! Which CAs can sign, and what their certificates allow.
 //!
 //! Source: RFC 5280, section 4.2.1; the SPIFFE standard "X509-SVID", section 4;
-//! docs/user/security/README.md, "Certificates from your own CA".
+//! docs/reference/details/encryption.md, "Which certificates are accepted".
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Which names the built-in CA gives a client agent, and what it reads from its certificates.
 //!
-//! Source: docs/user/security/README.md, "Settings"; RFC 3986, section 2.1; Consul 2.1
+//! Source: docs/reference/details/encryption.md; RFC 3986, section 2.1; Consul 2.1
 //! documentation, "Built-in CA".
 
 use std::net::IpAddr;

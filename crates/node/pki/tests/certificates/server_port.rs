@@ -1,7 +1,6 @@
 //! Whom the server port admits, and which servers an agent trusts.
 //!
-//! Source: docs/user/security/README.md, "Settings" and "Certificates from your own CA"; RFC 5280,
-//! sections 4.2 and 6.1.
+//! Source: docs/reference/details/encryption.md; RFC 5280, sections 4.2 and 6.1.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -143,7 +143,10 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/", "tribune", "manual::"),
     ("docs/zh/", "tribune", "manual::"),
     ("docs/user/rust.md", "tribune-client", ALL),
-    ("docs/user/operating.md", "tribune-config", "table::"),
+    ("docs/reference/details/", "tribune", "manual::"),
+    ("docs/reference/", "tribune", "reference::"),
+    ("docs/reference/", "tribune-config", "reference::"),
+    ("docs/reference/", "tribune-http-endpoints", "reference::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
     (
         "docs/compat.md",

@@ -31,9 +31,14 @@ pages! {
     addresses "nodes/addresses"
     backup "backup"
     chinese_getting_started "../zh/getting-started": "needs curl and dig"
+    chinese_production "../zh/production": "needs curl, dig and python3"
     chinese_readme "../zh/README": "needs curl and dig"
     checks_of_every_kind "checks": "needs curl"
     cluster "cluster": "needs curl and dig"
+    concepts "concepts/README"
+    concepts_discovery "concepts/discovery"
+    concepts_failures "concepts/failures"
+    concepts_mesh "concepts/mesh"
     configuration "configuration/README" @ "needs more loopback addresses"
     configuration_history "configuration/history": "needs curl"
     configuration_nodes "configuration/nodes"
@@ -42,12 +47,20 @@ pages! {
     datacenters_copies "datacenters/copies"
     datacenters_primary "datacenters/primary"
     datacenters_prepared_queries "datacenters/prepared-queries": "needs curl and dig"
+    details_access_control "../reference/details/access-control"
+    details_agent "../reference/details/agent"
+    details_backups "../reference/details/backups"
+    details_cluster "../reference/details/cluster" @ "needs more loopback addresses"
+    details_kv "../reference/details/kv": "needs curl"
+    details_services "../reference/details/services": "needs curl"
+    details_watching "../reference/details/watching"
     durable_server "durable-server"
     finding_services "finding-services": "needs curl and dig"
     front_door "front-door/README": "needs curl and python3"
     front_door_certificates "front-door/certificates": "needs curl, openssl and python3"
     front_door_from_fabio_traefik "front-door/from-fabio-traefik"
     front_door_logs "front-door/logs": "needs curl and python3"
+    front_door_public_https "front-door/public-https"
     front_door_routes "front-door/routes": "needs curl and python3"
     getting_started "getting-started": "needs curl and dig"
     grpc "grpc"
@@ -60,7 +73,7 @@ pages! {
     mesh "mesh/README": "needs curl and python3"
     mesh_envoy "mesh/envoy"
     mesh_intentions "mesh/intentions"
-    mesh_operating "mesh/operating": "needs curl"
+    mesh_operating "mesh/operating": "needs curl and python3"
     mesh_proxies "mesh/proxies"
     mesh_routing "mesh/routing": "needs curl and python3"
     migration "migration/README"
@@ -73,10 +86,11 @@ pages! {
     platforms_kubernetes "platforms/kubernetes"
     platforms_kubernetes_sync "platforms/kubernetes-sync": "needs curl"
     platforms_monitoring "platforms/monitoring"
-    platforms_remembered_state "platforms/remembered-state"
+    platforms_remembered_state "platforms/remembered-state": "needs curl"
     platforms_status "platforms/status"
     platforms_terraform "platforms/terraform"
     platforms_vault "platforms/vault"
+    production "production": "needs curl, dig and python3"
     readme "../../README": "needs curl"
     registering_services "registering-services": "needs curl"
     rust "rust"
@@ -120,4 +134,21 @@ fn every_page_is_played_and_in_the_index() {
     let here = PAGES.iter().filter(|page| !page.starts_with(".."));
     let played: BTreeSet<String> = here.map(|page| (*page).to_owned()).collect();
     assert_eq!(found, played);
+}
+
+#[test]
+fn every_page_outside_the_guide_is_played_if_it_has_commands() {
+    for folder in ["../reference/details", "../zh"] {
+        for entry in std::fs::read_dir(play::folder().join(folder)).expect("a folder") {
+            let path = entry.expect("an entry").path();
+            let text = std::fs::read_to_string(&path).expect("a page");
+            let steps = page::parse(&text).expect("valid blocks");
+            let has_commands = steps
+                .iter()
+                .any(|step| !matches!(step.what, page::What::File(_)));
+            let stem = path.file_stem().expect("a name").to_string_lossy();
+            let name = format!("{folder}/{stem}");
+            assert!(!has_commands || PAGES.contains(&name.as_str()), "{name}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Whom a binding rule selects, what it grants, and which rules can be stored.
 //!
-//! Source: docs/user/access/login.md; docs/compat.md; Consul 2.1 documentation, "ACL binding rule
-//! HTTP API"; recording acl/login.
+//! Source: docs/user/access/login.md; docs/reference/details/consul-differences.md; Consul 2.1
+//! documentation, "ACL binding rule HTTP API"; recording acl/login.
 
 use serde_json::{Value, json};
 use tribune_state::acl::BindingDetails;

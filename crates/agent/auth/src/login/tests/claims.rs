@@ -1,7 +1,7 @@
 //! Which times, issuers and audiences of a JWT are accepted.
 //!
 //! Source: RFC 7519, section 4.1; OpenID Connect Core 1.0, section 3.1.3.7; Consul 2.1
-//! documentation, "JWT auth method"; docs/compat.md.
+//! documentation, "JWT auth method"; docs/reference/details/consul-differences.md.
 
 use serde_json::{Value, json};
 

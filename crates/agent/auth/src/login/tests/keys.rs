@@ -1,7 +1,8 @@
 //! Which public keys are read, and which signatures each one verifies.
 //!
 //! Python's `cryptography` 48 made the keys and JWTs in `testdata/`; the private keys are not kept.
-//! Source: RFC 7517, section 4; RFC 7518, sections 3 and 6; RFC 8037; docs/compat.md.
+//! Source: RFC 7517, section 4; RFC 7518, sections 3 and 6; RFC 8037;
+//! docs/reference/details/consul-differences.md.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
 //! Which settings of an auth method are accepted. No row sends a request.
 //!
-//! Source: Consul 2.1 documentation, "ACL auth methods"; docs/user/access/login.md; docs/compat.md.
+//! Source: Consul 2.1 documentation, "ACL auth methods"; docs/user/access/login.md;
+//! docs/reference/details/consul-differences.md.
 
 use serde_json::{Value, json};
 use tribune_state::acl::MethodDetails;
