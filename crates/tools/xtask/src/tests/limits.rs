@@ -1,5 +1,5 @@
-//! The tables in docs/user/limits.md match the code: each row has the value of a constant, which
-//! limits.txt names. The constant may be in any file.
+//! The tables in docs/reference/limits.md match the code: each row has the value of a constant,
+//! which limits.txt names. The constant may be in any file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -86,7 +86,7 @@ fn sources(folder: &Path, found: &mut Vec<String>) {
 
 #[test]
 fn the_tables_of_limits_match_the_code() {
-    let page = read(&root().join("docs/user/limits.md"));
+    let page = read(&root().join("docs/reference/limits.md"));
     let rows = page
         .lines()
         .filter(|line| line.starts_with("| ") && !line.starts_with("| what |"));

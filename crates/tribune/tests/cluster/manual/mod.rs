@@ -54,7 +54,6 @@ pages! {
     index "README"
     install "install"
     kv_sessions_locks "kv-sessions-locks": "needs curl"
-    limits "limits"
     load_balancing "load-balancing": "needs curl and python3"
     maintenance "nodes/maintenance": "needs curl"
     mesh "mesh/README": "needs curl and python3"
