@@ -27,6 +27,22 @@ now, use `{program} snapshot save`.
 
 const EXIT_NO_BACKUP: u8 = 2;
 
+/// The cluster has a schedule only once its leader has recorded a first attempt. If that record
+/// is refused, as it is while a server is older than 0.3, the leader logs the reason.
+const NO_SCHEDULE: &str = r#"No backups are scheduled.
+
+To schedule them, add a block like this to the configuration of every server,
+and reload the servers:
+
+    backup {
+      interval  = "1h"
+      directory = "/var/backups/tribune"
+    }
+
+If every server already has one, wait for the first backup to finish, or look
+for a warning in the leader's log.
+"#;
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
@@ -46,8 +62,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Formats the status as lines of labels and values, leaving out the empty values.
 fn status_text(status: Option<&BackupStatus>) -> String {
     let Some(status) = status else {
-        return "No scheduled backups yet: all servers need this version and a `backup` block.\n"
-            .to_owned();
+        return NO_SCHEDULE.to_owned();
     };
     let mut rows = vec![
         ("Last Backup", summary(status)),

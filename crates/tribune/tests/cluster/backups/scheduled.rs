@@ -8,7 +8,7 @@ use tribune_os::posix::{Pid, test_kill_process};
 use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
 
 use crate::commands::output;
-use crate::{program_path, server, start, stop, temp_dir};
+use crate::{program, program_path, server, start, stop, temp_dir};
 
 fn agent(settings: &str) -> Agent {
     start(
@@ -31,6 +31,20 @@ fn wait_for_status(agent: &Agent, text: &str) {
     });
     found.expect("in time");
     agent.put("/v1/kv/goes-on", text).expect("a write");
+}
+
+#[test]
+fn without_a_schedule_the_command_explains_how_to_add_one() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let done = program(&["operator", "backup"])
+        .env("CONSUL_HTTP_ADDR", agent.http.to_string())
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&done.stdout);
+    assert_eq!(done.status.code(), Some(2), "{text}");
+    assert!(text.starts_with("No backups are scheduled.\n"), "{text}");
+    assert!(text.contains("backup {"), "{text}");
+    assert!(!text.contains("version"), "{text}");
 }
 
 #[test]
