@@ -84,16 +84,26 @@ fn sources(folder: &Path, found: &mut Vec<String>) {
     }
 }
 
+/// Returns the rows of the tables of fixed limits, which are those with a column `limit`.
+fn rows_of_limits(page: &str) -> Vec<&str> {
+    let mut rows = Vec::new();
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        if line.starts_with('|') && line.contains("| limit |") {
+            let below_separator = lines.by_ref().skip(1);
+            rows.extend(below_separator.take_while(|row| row.starts_with('|')));
+        }
+    }
+    rows
+}
+
 #[test]
 fn the_tables_of_limits_match_the_code() {
     let page = read(&root().join("docs/reference/limits.md"));
-    let rows = page
-        .lines()
-        .filter(|line| line.starts_with("| ") && !line.starts_with("| what |"));
+    let rows = rows_of_limits(&page);
     let names = include_str!("limits.txt")
         .lines()
         .filter(|line| !line.starts_with('#'));
-    let rows: Vec<&str> = rows.collect();
     let names: Vec<&str> = names.collect();
     assert_eq!(
         rows.len(),
@@ -105,11 +115,7 @@ fn the_tables_of_limits_match_the_code() {
     // Several constants may have one name: each is found once.
     let mut values: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (row, name) in rows.into_iter().zip(names) {
-        let limit = row
-            .trim_end_matches(" |")
-            .rsplit_once("| ")
-            .expect("two cells")
-            .1;
+        let limit = row.split('|').nth(2).expect("a second cell").trim();
         let of_name = values.entry(name).or_insert_with(|| {
             let constants = texts.iter().filter_map(|source| constant(source, name));
             constants
