@@ -144,6 +144,7 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/zh/", "tribune", "manual::"),
     ("docs/user/rust.md", "tribune-client", ALL),
     ("docs/user/operating.md", "tribune-config", "table::"),
+    ("docs/reference/metrics.md", "tribune", "agent::metrics::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
     (
         "docs/compat.md",

@@ -5,5 +5,6 @@ mod clippy;
 mod libraries;
 mod limits;
 mod paths;
+mod reference;
 mod release;
 mod suites;
