@@ -147,6 +147,7 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/reference/", "tribune", "reference::"),
     ("docs/reference/", "tribune-config", "reference::"),
     ("docs/reference/", "tribune-http-endpoints", "reference::"),
+    ("docs/reference/metrics.md", "tribune", "agent::metrics::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
     (
         "docs/compat.md",
