@@ -185,9 +185,20 @@ fn flag_item(flag: &Flag) -> String {
     let description = markdown::prose(&flag.description());
     let item = format!("- `{}`: {description}", help::spelling(flag));
     match flag.config_key {
-        Some(key) => format!("{item} Sets [`{key}`](configuration.md#{}).", anchor(key)),
-        None => item,
+        Some(key) if has_entry(key) => {
+            format!("{item} Sets [`{key}`](configuration.md#{}).", anchor(key))
+        }
+        _ => item,
     }
+}
+
+/// Returns true if the reference of the configuration has a heading for `key`. Keys that are
+/// deprecated, ignored or refused have none.
+fn has_entry(key: &str) -> bool {
+    let path = tribune_testkit::reference::folder().join("configuration.md");
+    let page = std::fs::read_to_string(path).expect("the reference of the configuration");
+    let heading = format!("### `{key}`");
+    page.lines().any(|line| line == heading)
 }
 
 #[test]
