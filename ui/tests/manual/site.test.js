@@ -26,7 +26,7 @@ async function open(context, path, viewport = { width: 1400, height: 900 }) {
 
 test('the navigation leads from the first page to production', async (context) => {
   const page = await open(context, 'index.html');
-  await page.locator('#mdbook-sidebar').getByRole('link', { name: 'Go to production' }).click();
+  await page.locator('#mdbook-sidebar a[href="user/production.html"]').click();
   await page.waitForURL('**/user/production.html');
   assert.equal(await page.locator('main h1').innerText(), 'Go to production');
 });
