@@ -117,7 +117,7 @@ impl HttpMetrics {
             && reply.status == StatusCode::OK
         {
             requests.incr(service);
-            if reply.body.as_ref() == b"[]" {
+            if reply.body.trim_ascii_end() == b"[]" {
                 not_found.incr(service);
             }
         }

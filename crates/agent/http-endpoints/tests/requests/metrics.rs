@@ -53,3 +53,17 @@ fn a_request_is_timed_and_a_service_that_is_not_there_is_counted() {
         ]
     );
 }
+
+#[test]
+fn an_empty_list_counts_as_not_found_when_it_is_pretty_printed() {
+    let registry = Registry::new();
+    let metrics = HttpMetrics::new(&registry, "node1", ["/v1/catalog/service/"].into_iter());
+    let reply = Reply::encoded(bytes::Bytes::from_static(b"[]\n"));
+    metrics.count_service_read(0, "web", &reply);
+
+    let counters = registry.snapshot().counters;
+    let not_found = counters
+        .iter()
+        .find(|counter| counter.name == "catalog.service.not-found");
+    assert_eq!(not_found.map(|counter| counter.total_sum), Some(1.0));
+}
