@@ -12,6 +12,7 @@ use tribune_api::messages;
 use tribune_api::operator::feature::{
     FeatureGate, FeatureGateChange, FeatureGateChanged, GATES, is_known,
 };
+use tribune_cluster::Read;
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, options};
@@ -63,7 +64,13 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let change: FeatureGateChange = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("error parsing the feature gate: {error}")))?;
-    let options = Options::default();
+    let options = Options {
+        read: Read {
+            datacenter: write.datacenter.clone(),
+            ..Read::of(&write.caller)
+        },
+        ..Options::default()
+    };
     let (_, gates_before) = read_gates(&api, &options).await?;
     if gates_before.is_none() {
         return Err(uninitialized());

@@ -3,6 +3,7 @@
 mod agents;
 mod apply;
 mod audit;
+mod feature_gates;
 mod feed;
 mod guards;
 pub mod login;
