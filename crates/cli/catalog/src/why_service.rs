@@ -10,7 +10,9 @@ use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
-use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
+use tribune_client::api::messages::{
+    NODE_MAINTENANCE_CHECK, SERVICE_DRAIN_CHECK, SERVICE_MAINTENANCE_CHECK,
+};
 use tribune_client::api::visible;
 use tribune_client::api::why::{
     Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
@@ -223,7 +225,8 @@ fn check_lines(check: &WhyCheck) -> Vec<String> {
     if let Some(first) = check.output.lines().next() {
         lines.push(format!("    output: {first}"));
     }
-    // A maintenance check has no runs to show, so the output says how to end the maintenance.
+    // The checks that mark maintenance or a drain have no runs to show, so the output says how to
+    // end that state.
     if check.check_id == NODE_MAINTENANCE_CHECK {
         lines.push("    to end it, run `tribune maint -disable`".to_owned());
     } else if check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
@@ -231,6 +234,10 @@ fn check_lines(check: &WhyCheck) -> Vec<String> {
         lines.push(format!(
             "    to end it, run `tribune maint -disable -service={service}`"
         ));
+    } else if check.check_id.starts_with(SERVICE_DRAIN_CHECK) {
+        lines.push(
+            "    drained until you end the drain on the service's page in the web UI".to_owned(),
+        );
     } else if let Some(runs) = &check.runs {
         lines.push(format!("    {}", runs_text(runs, &check.kind)));
         if runs.other_port > 0 {
@@ -350,6 +357,14 @@ mod tests {
         );
         let maintenance = shown("_node_maintenance", "maintenance", WhyRuns::default());
         assert_eq!(maintenance, "    to end it, run `tribune maint -disable`");
+        let for_a_century = WhyRuns {
+            expires_in: GoDuration::from_secs(876_000 * 60 * 60),
+            ..WhyRuns::default()
+        };
+        assert_eq!(
+            shown("_service_drain:web1", "ttl", for_a_century),
+            "    drained until you end the drain on the service's page in the web UI"
+        );
         let expires_in = GoDuration(59_991_351_448);
         let waiting = WhyRuns {
             expires_in,
