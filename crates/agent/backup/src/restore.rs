@@ -88,6 +88,9 @@ pub enum RestoreError {
 impl CheckedArchive {
     /// Reads and checks an archive, and keeps the rows that are within `scope`. Temporary files go
     /// into `directory`. This function blocks.
+    ///
+    /// # Errors
+    /// The kind is `InvalidData` if the archive is damaged, or has nothing within `scope`.
     pub fn read(
         input: &mut dyn Read,
         mut scope: RestoreScope,
@@ -115,10 +118,10 @@ impl CheckedArchive {
         }
         match &scope {
             RestoreScope::All(_) => {}
-            RestoreScope::Acl(_) => report.keep_acl().map_err(io::Error::other)?,
+            RestoreScope::Acl(_) => report.keep_acl().map_err(invalid)?,
             RestoreScope::Keys(prefix) => report
                 .keep_keys(&prefix.to_string(), sorter.non_acl_row_count)
-                .map_err(io::Error::other)?,
+                .map_err(invalid)?,
         }
         // The scopes `All` and `Acl` carry the index at which the backup was saved, which is known
         // only now.
@@ -324,6 +327,11 @@ fn concatenate(
     Ok(rows)
 }
 
+/// Describes a fault of the archive, as opposed to a failure of this machine.
+fn invalid(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
 /// Describes a failure to write a temporary file in `directory`.
 fn unwritable(directory: &Path, error: &io::Error) -> io::Error {
     let directory = directory.display();
@@ -376,7 +384,6 @@ fn required_level(row: &Row) -> Option<Level> {
 /// method whose configuration Tribune cannot use, so that nobody can log in with it. Such a method
 /// is still added.
 fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
-    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let compiled = tribune_config::acl_policy_parser::compile(Arc::make_mut(&mut row));
     compiled.map_err(|error| invalid(format!("policy {:?}: {error}", row.name)))?;
     if tables.conflicting_row(&row).is_some() {

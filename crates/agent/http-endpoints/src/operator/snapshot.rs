@@ -106,7 +106,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
     let archive_or_invalid = read_archive(&api, call.body, scope.clone()).await?;
-    let (checked, _permit) = archive_or_invalid?;
+    let (checked, _permit) =
+        archive_or_invalid.map_err(|error| archive_error(error, StatusCode::BAD_REQUEST))?;
     let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
         locked_keys = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
@@ -161,8 +162,8 @@ type ArchiveOrInvalid = io::Result<(CheckedArchive, OwnedSemaphorePermit)>;
 /// Reads and validates the snapshot archive in a request body. The returned permit limits the
 /// number of concurrent restores.
 ///
-/// The inner error means that the archive is unreadable or invalid. It is kept apart because a
-/// migration gets a special HTTP status for it. The outer error means that too many restores are in
+/// The inner error means that the archive is unreadable or invalid. It is kept apart because its
+/// HTTP status depends on the request. The outer error means that too many restores are in
 /// progress, or that the task that reads the archive has panicked.
 async fn read_archive(
     api: &Api,
@@ -204,10 +205,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     // Only the `migrate` command sets the parameter `standby`. It makes the restore fail unless the
     // cluster is in standby, the mode in which it accepts no writes other than restores.
     let is_migration = call.params.is_on("standby");
+    let refusal_status = refusal_status(&scope, is_migration);
 
     let archive_or_invalid = read_archive(&api, call.body, scope).await?;
     let (mut checked, _permit) =
-        archive_or_invalid.map_err(|error| archive_error(error, is_migration))?;
+        archive_or_invalid.map_err(|error| archive_error(error, refusal_status))?;
     checked
         .continue_above(above)
         .map_err(|error| HttpError::bad(error.to_string()))?;
@@ -239,7 +241,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     if let Some(changed_keys) = changed_keys {
         changed_keys.name(&api).await;
     }
-    let mut report = report.map_err(|error| restore_error(&error, is_migration))?;
+    let mut report = report.map_err(|error| restore_error(&error, refusal_status))?;
 
     if is_keys_only && let Some(prefix) = replaced_prefix {
         // Report the keys that were left alone because they are locked.
@@ -326,17 +328,29 @@ fn log_left_out(report: &RestoreReport) {
     }
 }
 
-fn archive_error(error: io::Error, is_migration: bool) -> HttpError {
-    if is_migration && error.kind() == io::ErrorKind::InvalidData {
-        return HttpError::new(REFUSED_IN_MIGRATION, error.to_string());
+/// Returns the HTTP status for an archive that is at fault, so that sending it again cannot help.
+fn refusal_status(scope: &RestoreScope, is_migration: bool) -> StatusCode {
+    if is_migration {
+        return REFUSED_IN_MIGRATION;
+    }
+    match scope {
+        // A full restore is Consul's endpoint, and keeps Consul's status.
+        RestoreScope::All(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        RestoreScope::Keys(_) | RestoreScope::Acl(_) => StatusCode::BAD_REQUEST,
+    }
+}
+
+fn archive_error(error: io::Error, refusal_status: StatusCode) -> HttpError {
+    if error.kind() == io::ErrorKind::InvalidData {
+        return HttpError::new(refusal_status, error.to_string());
     }
     error.into()
 }
 
-fn restore_error(error: &RestoreError, is_migration: bool) -> HttpError {
+fn restore_error(error: &RestoreError, refusal_status: StatusCode) -> HttpError {
     let text = format!("failed to restore snapshot: {error}");
-    if is_migration && matches!(error, RestoreError::Refused(_)) {
-        return HttpError::new(REFUSED_IN_MIGRATION, text);
+    if matches!(error, RestoreError::Refused(_)) {
+        return HttpError::new(refusal_status, text);
     }
     HttpError::internal(text)
 }
