@@ -28,7 +28,7 @@ use tribune_mesh_control_core::{
     UPDATER_BYTES_MIN, UpdaterStatus,
 };
 use tribune_mesh_model::stream::{REVOKED_WARNING, Update};
-use tribune_mesh_model::{NotAProxy, Registration};
+use tribune_mesh_model::{NotAProxy, ProxyKind, Registration};
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Permissions};
 
@@ -58,6 +58,8 @@ pub struct Updates {
     /// The updates are boxed because a channel allocates space for 32 items from the start.
     receiver: mpsc::Receiver<Box<Update>>,
     memory: Arc<UpdaterMemory>,
+    /// The kind that the proxy had when it connected, or `None` for a client without a sidecar.
+    pub proxy_kind: Option<ProxyKind>,
 }
 
 /// The memory that is reserved for keeping one proxy or xDS client up to date. It comes out of a
@@ -387,6 +389,7 @@ impl Driver {
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let (input_sender, inputs) = mpsc::channel(1);
         let updater = ProxyUpdater::new(subject, control.settings.facts.clone(), status);
+        let proxy_kind = updater.registration().map(|proxy| proxy.kind);
         let driver = Driver {
             control,
             caller,
@@ -402,7 +405,14 @@ impl Driver {
             connection: None,
             registration_task: None,
         };
-        Ok((driver, Updates { receiver, memory }))
+        Ok((
+            driver,
+            Updates {
+                receiver,
+                memory,
+                proxy_kind,
+            },
+        ))
     }
 
     /// Sets up this driver for a proxy that is configured by its command line. `proxy` holds the

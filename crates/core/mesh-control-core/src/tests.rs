@@ -4,6 +4,7 @@
 use serde_json::json;
 use tribune_api::service::NodeService;
 use tribune_mesh_model::Registration;
+use tribune_mesh_model::stream::Update;
 use tribune_state::Permissions;
 use tribune_state::acl::Denial;
 
@@ -368,4 +369,18 @@ fn connections_with_equal_versions_are_found_until_each_has_ended() {
     roster.update(second, &sidecar_of("db"), &status, 40);
     roster.disconnect("proxy", second, 41);
     assert_eq!(roster.index, ConnectionIndex::default());
+}
+
+#[test]
+fn a_proxy_without_a_plan_is_told_of_each_deregistration_once() {
+    let subject = Subject::Proxy(sidecar_of("db").into());
+    let mut updater = ProxyUpdater::new(subject, AgentFacts::default(), UpdaterStatus::default());
+    for (is_registered, expected) in [(false, true), (false, false), (true, false), (false, true)] {
+        let registration = is_registered.then(|| sidecar_of("db").into());
+        let effects = updater.step(Input::Registration(registration), 0);
+        let is_told = effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Send(Update::Unregistered)));
+        assert_eq!(is_told, expected);
+    }
 }

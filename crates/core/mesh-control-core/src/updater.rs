@@ -60,9 +60,9 @@ pub struct ProxyUpdater {
     is_token_withdrawn: bool,
     /// True once `Update::Revoked` was sent, until the proxy's token is accepted again.
     has_announced_revocation: bool,
-    /// True once `Update::Unregistered` was sent to the proxy. The agent sends that message only
-    /// while it has no configuration (plan) for the deregistered proxy. Otherwise, it sends the
-    /// configuration with a flag that tells the proxy to drain.
+    /// True once `Update::Unregistered` was sent to the proxy, until it is registered again. The
+    /// agent sends that message only while it has no configuration (plan) for the deregistered
+    /// proxy. Otherwise, it sends the configuration with a flag that tells the proxy to drain.
     has_announced_deregistration: bool,
     status: UpdaterStatus,
     /// `Some` while the proxy gets only intentions and certificates, because its whole
@@ -325,6 +325,7 @@ impl ProxyUpdater {
             Input::Registration(registration) => {
                 self.status.is_deregistered = registration.is_none();
                 if let Some(registration) = registration {
+                    self.has_announced_deregistration = false;
                     self.subject = Subject::Proxy(registration);
                     self.subject_bytes = self.subject.bytes();
                 }

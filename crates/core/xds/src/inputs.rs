@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer_core::{Instance, Selection};
+use tribune_mesh_model::ProxyKind;
 use tribune_mesh_model::plan::{Plan, Source};
 use tribune_mesh_model::stream::{Certificate, Instances, REVOKED_WARNING, Update};
 use tribune_ordering::CollectOrdered as _;
@@ -44,6 +45,11 @@ pub struct Inputs {
     /// not act for the proxy's service any more. The next certificate clears this, because the
     /// agent sends certificates only to a proxy with a working token.
     is_revoked: bool,
+    /// True while the proxy is deregistered, and must not accept incoming calls.
+    pub(crate) is_draining: bool,
+    /// The kind of the proxy, or `None` if the client is not a mesh proxy. It decides which
+    /// listeners a deregistered proxy loses while there is no plan.
+    pub proxy_kind: Option<ProxyKind>,
 }
 
 /// The current instances of one upstream, such as a service in one datacenter or a prepared query.
@@ -82,10 +88,15 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // The agent sends this update only while it has no configuration (`Plan`) for the
-            // proxy. When it has one, it announces a deregistration by sending that configuration
-            // with `is_draining` set, which is what closes Envoy's listeners.
-            Update::Unregistered => {}
+            // The agent sends this update in place of a draining plan while it has no plan for the
+            // proxy. An earlier plan may still be stored here, if the agent has dropped its own
+            // copy for lack of memory.
+            Update::Unregistered => {
+                self.is_draining = true;
+                if let Some(plan) = &mut self.plan {
+                    plan.set_draining(true);
+                }
+            }
             Update::Instances(instances) => {
                 let pool = self.ensure_pool(&instances.source);
                 if let Err(error) = pool.follow(instances, now) {
@@ -106,6 +117,7 @@ impl Inputs {
     /// Stores the proxy's new plan, and drops the certificates and instances that it does not use.
     /// Returns the warnings that the previous plan did not have.
     fn replace_plan(&mut self, mut plan: Box<Plan>) -> Vec<String> {
+        self.is_draining = plan.is_draining;
         plan.warnings
             .extend(unsupported::warning(&plan, self.is_grpc));
         self.certificates

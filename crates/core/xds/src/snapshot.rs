@@ -28,8 +28,8 @@ pub struct Snapshot {
     endpoints: Resources,
     listeners: Resources,
     routes: Resources,
-    /// True while missing resources may still arrive. Nothing is removed from a client during that
-    /// time, and a new client waits for its first listeners and clusters.
+    /// True while missing resources may still arrive. A new client waits for its first listeners
+    /// and clusters during that time, and only `listener_prefixes` can remove anything.
     pub is_loading: bool,
     /// True if the agent has deliberately left some resources out of this snapshot. When the agent
     /// is short of memory or a proxy's ACL token is revoked, it updates only the proxy's

@@ -427,9 +427,11 @@ impl Direct {
 
 impl Subscription {
     fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> Subscription {
+        let mut inputs = Inputs::new(is_grpc);
+        inputs.proxy_kind = updates.proxy_kind;
         Subscription {
             updates,
-            inputs: Inputs::new(is_grpc),
+            inputs,
             snapshot: Snapshot::loading(),
             _slot: slot,
         }

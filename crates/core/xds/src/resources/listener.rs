@@ -9,9 +9,9 @@
 use std::time::Duration;
 
 use tribune_balancer_core::limits::IpNet;
-use tribune_mesh_model::Protocol;
 use tribune_mesh_model::entry::{EscapedSlashesAction, UnderscoresAction};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Site, Split};
+use tribune_mesh_model::{Protocol, ProxyKind};
 use tribune_sorted::SortedSet;
 
 use super::lifetime::Lifetimes;
@@ -525,6 +525,15 @@ fn prefix_to_close_when_draining(plan: &Plan) -> String {
         ALL_LISTENERS.to_owned()
     } else {
         EXPOSED.to_owned()
+    }
+}
+
+/// Returns the name prefixes of the listeners on which a proxy of this kind accepts incoming calls.
+/// Only a sidecar has other listeners, which are those for its upstreams.
+pub(super) fn for_incoming_calls(kind: ProxyKind) -> Vec<String> {
+    match kind {
+        ProxyKind::Sidecar => vec![format!("{INBOUND}:"), EXPOSED.to_owned()],
+        ProxyKind::IngressGateway | ProxyKind::TerminatingGateway => vec![ALL_LISTENERS.to_owned()],
     }
 }
 

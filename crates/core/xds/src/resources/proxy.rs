@@ -22,7 +22,7 @@ use crate::snapshot::{Resource, ResourceType, Snapshot};
 /// until the agent has supplied the proxy's configuration and the mesh's trust domain.
 pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     let (Some(plan), Some(trust_domain)) = (inputs.plan.as_deref(), inputs.trust_domain()) else {
-        return Snapshot::loading();
+        return while_loading(inputs);
     };
     let mut snapshot = Snapshot::default();
     // If the agent has computed only a part of the proxy's plan, Envoy keeps the other resources
@@ -59,6 +59,19 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
             clusters.add_split(split, listener, &site.server_name, snapshot)
         });
+    }
+    snapshot
+}
+
+/// Returns the snapshot for a proxy whose configuration has not arrived yet. An Envoy that has
+/// reconnected keeps what it has, except that a deregistered one stops accepting incoming calls.
+fn while_loading(inputs: &Inputs) -> Snapshot {
+    let mut snapshot = Snapshot::loading();
+    if inputs.is_draining
+        && let Some(kind) = inputs.proxy_kind
+    {
+        snapshot.is_partial = true;
+        snapshot.listener_prefixes = listener::for_incoming_calls(kind);
     }
     snapshot
 }

@@ -309,7 +309,9 @@ impl Session {
         // until the client has the clusters that they refer to.
         let must_answer_first = is_first && is_all_sendable;
         let has_news = !resources.is_empty() || !removed.is_empty() || must_answer_first;
-        if !has_news || self.must_wait_for_snapshot(kind, is_first, snapshot) {
+        // A client that has something to remove is already running, and is not waiting to start.
+        let starts_client = is_first && removed.is_empty();
+        if !has_news || self.must_wait_for_snapshot(kind, starts_client, snapshot) {
             return None;
         }
 
@@ -340,12 +342,12 @@ impl Session {
     }
 
     /// Returns true if a response of the type `kind` must wait, because `snapshot` lacks resources
-    /// and the client would delete them or start without them. `is_first` is true for the first
-    /// list of listeners or clusters, which a new client starts with.
+    /// and the client would delete them or start without them. `starts_client` is true for the
+    /// first list of listeners or clusters, which a new client starts with.
     fn must_wait_for_snapshot(
         &self,
         kind: ResourceType,
-        is_first: bool,
+        starts_client: bool,
         snapshot: &Snapshot,
     ) -> bool {
         // In the state-of-the-world protocol, a response would delete the resources that a partial
@@ -353,7 +355,7 @@ impl Session {
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
         // Hold back the first response while the snapshot is loading, so that the client does not
         // start with an empty configuration.
-        let is_too_early = is_first && snapshot.is_loading;
+        let is_too_early = starts_client && snapshot.is_loading;
         would_delete || is_too_early
     }
 

@@ -2,9 +2,13 @@
 
 use bytes::BytesMut;
 use proptest::prelude::*;
+use tribune_mesh_model::ProxyKind;
+use tribune_mesh_model::plan::{self, Plan, Role, Site};
+use tribune_mesh_model::stream::Update;
 
 use super::*;
 use crate::messages::message;
+use crate::{Inputs, of_proxy};
 
 /// A listener whose routes lead to one cluster.
 fn leading_to(cluster: &str) -> Snapshot {
@@ -343,6 +347,100 @@ fn a_partial_snapshot_replaces_its_own_resources_and_removes_no_other() {
     moved.listener_prefixes = vec!["in".to_owned()];
     moved.add("in:2", message!(Listener { name: "in:2" }).packed().into());
     assert_eq!(answer(&mut session, &moved, None), "listeners +in:2 -in");
+}
+
+/// Returns what an Envoy that connects with `listeners` is sent after the agent's `updates`.
+fn first_response(kind: ProxyKind, listeners: &[&str], updates: Vec<Update>) -> String {
+    let mut session = Session::new(Protocol::Delta);
+    subscribe(&mut session, Clusters, &[], &[]);
+    subscribe(&mut session, Listeners, &[], listeners);
+    let mut inputs = Inputs::new(false);
+    inputs.proxy_kind = Some(kind);
+    for update in updates {
+        inputs.take(update, Duration::ZERO);
+    }
+    answer(&mut session, &of_proxy(&inputs), None)
+}
+
+/// A sidecar's plan, which cannot be sent until a certificate has arrived.
+fn plan_without_certificate(is_draining: bool) -> Update {
+    let mut plan = Plan {
+        identities: vec!["web".to_owned()],
+        ..Plan::default()
+    };
+    plan.set_draining(is_draining);
+    Update::Plan(plan.into())
+}
+
+#[test]
+fn a_deregistered_envoy_loses_its_incoming_listeners_before_its_configuration_arrives() {
+    let sidecar = ["db:1", "exposed_path_up:2", "public_listener:3"];
+    let closed = "listeners -exposed_path_up:2 -public_listener:3";
+    for (updates, expected) in [
+        (vec![], ""),
+        (vec![Update::Unregistered], closed),
+        (vec![plan_without_certificate(true)], closed),
+        (
+            vec![Update::Unregistered, plan_without_certificate(false)],
+            "",
+        ),
+    ] {
+        assert_eq!(
+            first_response(ProxyKind::Sidecar, &sidecar, updates),
+            expected
+        );
+    }
+
+    for (kind, listeners, expected) in [
+        (
+            ProxyKind::IngressGateway,
+            &["http:1"][..],
+            "listeners -http:1",
+        ),
+        (
+            ProxyKind::TerminatingGateway,
+            &["default:1"],
+            "listeners -default:1",
+        ),
+        // An Envoy that has just started goes on waiting for its configuration.
+        (ProxyKind::Sidecar, &[], ""),
+    ] {
+        assert_eq!(
+            first_response(kind, listeners, vec![Update::Unregistered]),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_deregistration_drains_the_plan_that_arrived_earlier() {
+    let listener = |role, address: &str| plan::Listener {
+        role,
+        address: address.to_owned(),
+        sites: vec![Site {
+            service: "db".to_owned(),
+            ..Site::default()
+        }],
+        ..plan::Listener::default()
+    };
+    let plan = Plan {
+        listeners: vec![
+            listener(Role::Upstream, "127.0.0.1:1"),
+            listener(Role::Inbound, "127.0.0.1:2"),
+        ],
+        ..Plan::default()
+    };
+    let names = |inputs: &Inputs| -> Vec<String> {
+        of_proxy(inputs).of(Listeners).keys().cloned().collect()
+    };
+    let mut inputs = Inputs::new(false);
+    inputs.take(Update::Plan(plan.into()), Duration::ZERO);
+    assert_eq!(
+        names(&inputs),
+        ["db:127.0.0.1:1", "public_listener:127.0.0.1:2"]
+    );
+    inputs.take(Update::Unregistered, Duration::ZERO);
+    assert_eq!(names(&inputs), ["db:127.0.0.1:1"]);
 }
 
 #[test]
