@@ -71,8 +71,10 @@ const WITH_WAN_KEY: u8 = 7;
 /// A server that refuses a peer's TLS setup sends this text, followed by one byte for the
 /// `TlsFault`. Together they replace the random challenge that the peer expects in the handshake.
 const REFUSED_CHALLENGE: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
-/// The start of the log message about a peer that is refused.
+/// The start of the log message with which a server refuses a connection to its own port.
 const REFUSAL: &str = "refused an agent at the server port";
+/// The start of the log message with which an agent gives up a connection that it has opened.
+const CANNOT_CONNECT: &str = "cannot connect to a server";
 /// How long the list of gossip members that run an old version is reused before it is rebuilt. A
 /// large pool changes constantly, so rebuilding the list after every change would be expensive.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
@@ -601,7 +603,13 @@ impl PortAccess {
         if claim.is_proven(&self.keys_for(claim.purpose), proof) {
             return Ok(());
         }
-        self.report(address, REFUSAL, &OtherKey.to_string());
+        // `claim` is the peer's, so a dialler's claim is verified by the server that it has called.
+        let what = if claim.is_dialler {
+            REFUSAL
+        } else {
+            CANNOT_CONNECT
+        };
+        self.report(address, what, &OtherKey.to_string());
         Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
     }
 

@@ -238,6 +238,21 @@ async fn both_ends_refuse_another_key_and_say_so_once() {
 }
 
 #[tokio::test]
+async fn only_the_accepting_end_says_that_it_refused_an_agent() {
+    let (log, _guard) = TestLog::start();
+    let one = access(b"0123456789abcdef", Members::new());
+    let other = access(b"fedcba9876543210", Members::new());
+    let third = access(b"0000000000000000", Members::new());
+    let counts = || [REFUSAL, CANNOT_CONNECT].map(|start| log.with(start).len());
+
+    _ = connect(&one, &other, CLIENT_AGENTS).await;
+    assert_eq!(counts(), [1, 1]);
+    // The acceptor has already reported this address, so the only new line is the dialler's.
+    _ = connect(&third, &other, CLIENT_AGENTS).await;
+    assert_eq!(counts(), [1, 2]);
+}
+
+#[tokio::test]
 async fn a_datacenter_that_needs_the_key_of_the_wan_pool_refuses_only_one_connection() {
     let [dialler, acceptor] = [b"0123456789abcdef", b"fedcba9876543210"].map(|key| {
         let access = access(key, Members::new());
