@@ -108,6 +108,7 @@ def _agent() -> dict[str, list[Request]]:
         "PUT /v1/agent/connect/report": [Request(body={"Listening": "billing-sidecar-proxy"})],
         "PUT /v1/node/deregister/{node}": [Request({"service-id": "spare"})],
         "GET /v1/operator/feature/{name}": [Request({"name": "consul-ai"})],
+        "PUT /v1/operator/feature/{name}": [Request({"name": "consul-ai"})],
         "PUT /v1/operator/copies": [Request(body={"Keep": "source"})],
         "POST /v1/operator/keyring": [Request(body={"Key": NEW_GOSSIP_KEY})],
         "PUT /v1/operator/keyring": [Request(body={"Key": GOSSIP_KEY})],
@@ -167,7 +168,4 @@ def _refused() -> dict[str, list[Request]]:
         "PUT /v1/operator/promote/{name}": [Request(status=400)],
         "PUT /v1/dry-run/operator/promote/{name}": [Request(status=400)],
         "DELETE /v1/kv-push/{prefix}": [Request(status=400)],
-        # This is a fault of the agent, and should be 200: the handler reads the gates with the
-        # anonymous token instead of the caller's.
-        "PUT /v1/operator/feature/{name}": [Request({"name": "consul-ai"}, status=403)],
     }

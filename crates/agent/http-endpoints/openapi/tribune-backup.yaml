@@ -87,7 +87,12 @@ paths:
               schema:
                 $ref: '#/components/schemas/RestoreReport'
         '400':
-          $ref: '#/components/responses/BadRequest'
+          description: >-
+            A parameter is invalid, or the backup is damaged or lacks the requested data.
+          content:
+            text/plain:
+              schema:
+                type: string
         '403':
           $ref: '#/components/responses/Forbidden'
         '429':
@@ -98,7 +103,7 @@ paths:
                 type: string
         '500':
           description: >-
-            The backup is invalid, the restore was refused, or there is no leader.
+            The restore failed, for example because there is no leader.
           content:
             text/plain:
               schema:
@@ -158,7 +163,12 @@ paths:
               schema:
                 $ref: '#/components/schemas/RestoreReport'
         '400':
-          $ref: '#/components/responses/BadRequest'
+          description: >-
+            A parameter is invalid, or the backup is damaged or lacks the requested data.
+          content:
+            text/plain:
+              schema:
+                type: string
         '403':
           $ref: '#/components/responses/Forbidden'
         '429':
@@ -169,7 +179,7 @@ paths:
                 type: string
         '500':
           description: >-
-            The backup is invalid, the restore was refused, or there is no leader.
+            The restore failed, for example because there is no leader.
           content:
             text/plain:
               schema:
@@ -222,7 +232,12 @@ paths:
               schema:
                 $ref: '#/components/schemas/RestoreReport'
         '400':
-          $ref: '#/components/responses/BadRequest'
+          description: >-
+            A parameter is invalid, or the backup is damaged or lacks the requested data.
+          content:
+            text/plain:
+              schema:
+                type: string
         '403':
           $ref: '#/components/responses/Forbidden'
         '409':
@@ -239,7 +254,7 @@ paths:
                 type: string
         '500':
           description: >-
-            The backup is invalid or lacks the requested data, or there is no leader.
+            The dry run failed, for example because there is no leader.
           content:
             text/plain:
               schema:

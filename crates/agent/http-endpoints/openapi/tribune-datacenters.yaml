@@ -278,7 +278,7 @@ paths:
         - lacks `acl.enable_token_replication`
         - has access control or the mesh turned off while the others use it
 
-        It is also refused while any datacenter runs a version before 0.5.
+        It is also refused while any datacenter runs a version that is too old for promotions.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.

@@ -19,8 +19,7 @@ paths:
           without a response, such as a cancelled long poll
         - a TCP connection that breaks before the destination's first byte
 
-        A denied call is not an error. However, if the destination's TCP proxy is older than 0.5,
-        its callers count a broken connection, although the pair is not failing. A timeout while
+        A denied call is not an error. A timeout while
         the client is slow to read is not an error either. The exception is the destination's
         `local_request_timeout_ms`, because the caller's proxy may see only a body that breaks
         off.
