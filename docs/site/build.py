@@ -2,7 +2,7 @@
 """Builds the manual as a site with navigation and search, in target/site.
 
 The pages are those that docs/SUMMARY.md lists. They link to each other as files of the repository,
-so they are first copied into the layout of the site, with their links adapted. mdBook does the rest.
+so they are first copied into the site's layout, with their links adapted. mdBook does the rest.
 """
 
 import argparse
@@ -20,14 +20,15 @@ SUMMARY = DOCS / "SUMMARY.md"
 BOOK = ROOT / "target/site-source"
 SITE = ROOT / "target/site"
 
-# The target of a Markdown link or image, without its anchor. URLs contain a colon, and do not match.
-LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[)#])")
+# The target of a Markdown link, image or link definition, without its anchor. A URL does not match,
+# because it contains a colon.
+LINK = re.compile(r"(?:(?<=\]\()|(?<=\]: ))[^)#:\s]+(?=[)#]|$)")
 # The opening or closing line of a code block, up to the end of the language's name.
 FENCE = re.compile(r"\s*```\w*")
 
 
 def place_in_site(file: Path) -> Path:
-    """Returns where a file goes in mdBook's source folder, which combines docs/ and the top level."""
+    """Returns a file's place in mdBook's source folder, which merges docs/ and the top level."""
     relative = file.relative_to(DOCS if file.is_relative_to(DOCS) else ROOT)
     if relative.name == "README.md":
         relative = relative.with_name("index.md")
