@@ -3,6 +3,7 @@ import { loadRights, onlyAtHome, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
+import { guideFor } from './manual.js';
 import { MeshPage } from './mesh/page.js';
 import { NowPage } from './now/page.js';
 import { BalancersPage } from './pages/balancers.js';
@@ -15,6 +16,7 @@ import { Head, failure } from './parts/basics.js';
 import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { onDemand } from './parts/demand.js';
 import { Dialogs } from './parts/dialog.js';
+import { Help } from './parts/help.js';
 import { isAway, link, param, route, settings, shownDatacenter } from './route.js';
 import { Search } from './search.js';
 import { ServicePage } from './service/page.js';
@@ -216,6 +218,9 @@ function App() {
       <${Notices} />
       ${page()}
     </main>
+    <footer>
+      <${Help} label=${t('Help for this page')} page=${guideFor(section, rest[0])} />
+    </footer>
     <${Dialogs} />
   `;
 }

@@ -19,6 +19,8 @@ type Settings = {
   hasMesh: boolean;
   isReadOnly: boolean;
   dashboards: Record<string, string>;
+  /** Where the manual is published, without a final slash, if the program was built with that. */
+  manualUrl: string | null;
 };
 
 /** The last data of a request, and the error of its last attempt. */

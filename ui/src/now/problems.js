@@ -1,6 +1,8 @@
 // The list of problems: for each its cause, what follows from it, and the next step.
 import { html, useState } from '../lib.js';
+import { MANUAL } from '../manual.js';
 import { Copy, nodeAnchor, state } from '../parts/basics.js';
+import { Help } from '../parts/help.js';
 import { serviceLink } from '../route.js';
 import { clock, t, user } from '../text.js';
 import { translatedCause, translatedOutput, useCauseTranslations } from './causes.js';
@@ -65,6 +67,7 @@ function entry(problem) {
             <${Copy} text=${problem.Command} />
           `
         }
+        <${Help} label=${t('About this problem')} page=${MANUAL.problems} heading=${problem.Kind} />
       </div>
       ${
         href &&

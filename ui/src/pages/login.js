@@ -1,8 +1,10 @@
 // Logging in with a token or by single sign-on, and logging out.
 import { get, send, setToken, token } from '../api.js';
 import { html, signal, useEffect, useState } from '../lib.js';
+import { MANUAL } from '../manual.js';
 import { Head, failure, loginLink } from '../parts/basics.js';
 import { say } from '../parts/dialog.js';
+import { Help } from '../parts/help.js';
 import { arrival, go, link, param, route, settings } from '../route.js';
 import { t, user } from '../text.js';
 
@@ -87,6 +89,7 @@ export function LoginPage() {
           `,
         )}
       </div>
+      <${Help} label=${t('How to get a token')} page=${MANUAL.access} />
     </form>
   `;
 }

@@ -359,4 +359,8 @@ export default {
   'The agent did not answer, or has been upgraded. Reload the page to try again.':
     'agent 没有响应，或已升级。请重新加载页面再试。',
   'no check of the node itself': '节点本身没有检查',
+  'Help for this page': '本页帮助',
+  'How to get a token': '如何获取令牌',
+  'About this problem': '关于此问题',
+  '{label}: {path}': '{label}：{path}',
 };

@@ -6,8 +6,17 @@
 
 use std::fmt;
 
-/// The address at which the manual is published, if the build was given one.
-const SITE: Option<&str> = option_env!("TRIBUNE_MANUAL_URL");
+/// Returns the address at which the manual is published, if the build was given one. The address
+/// does not end with a slash.
+pub fn site() -> Option<&'static str> {
+    parse_site(option_env!("TRIBUNE_MANUAL_URL"))
+}
+
+/// An empty value counts as absent, because a workflow passes one for a variable that is not set.
+fn parse_site(value: Option<&str>) -> Option<&str> {
+    let site = value?.trim_end_matches('/');
+    if site.is_empty() { None } else { Some(site) }
+}
 
 /// A page of the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +50,9 @@ impl Page {
     /// Returns the page's URL on `site`. Without a site, returns its path in the source tree.
     fn location(self, site: Option<&str>) -> String {
         let stem = self.stem;
-        let site = site.unwrap_or_default().trim_end_matches('/');
-        if site.is_empty() {
+        let Some(site) = site else {
             return format!("docs/{stem}.md");
-        }
+        };
         match stem.strip_suffix("README") {
             Some(directory) => format!("{site}/{directory}index.html"),
             None => format!("{site}/{stem}.html"),
@@ -54,7 +62,7 @@ impl Page {
 
 impl fmt::Display for Page {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.location(SITE))
+        out.write_str(&self.location(site()))
     }
 }
 
@@ -81,7 +89,7 @@ mod tests {
                 "https://example.com/user/access/index.html",
             ),
         ] {
-            assert_eq!(page.location(site), expected);
+            assert_eq!(page.location(parse_site(site)), expected);
         }
     }
 

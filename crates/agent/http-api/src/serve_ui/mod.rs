@@ -17,6 +17,7 @@ use hyper::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use serde_json::json;
+use tribune_base::manual;
 use tribune_config::RuntimeConfig;
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_HTML;
@@ -224,6 +225,7 @@ fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
         "hasMesh": config.security.connect_enabled,
         "isReadOnly": config.ui.is_read_only,
         "dashboards": config.ui.dashboards,
+        "manualUrl": manual::site(),
     });
     settings.to_string()
 }
