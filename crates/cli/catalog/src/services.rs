@@ -226,6 +226,9 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         None
     };
     let services = given_services(flags, from_flags, "registration", "flags")?;
+    if services.is_empty() {
+        warn_of_no_service(console, &flags.words);
+    }
     let client = console.client(flags)?;
     for service in &services {
         let name = service.name();
@@ -235,6 +238,22 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.line(&format!("Registered service: {name}"));
     }
     Ok(())
+}
+
+/// Explains why files without a service have no effect. This is not an error, because Consul
+/// accepts such files and scripts may rely on that.
+fn warn_of_no_service(console: &mut Console, paths: &[String]) {
+    if console.is_consul() {
+        return;
+    }
+    let quoted: Vec<String> = paths.iter().map(|path| format!("{path:?}")).collect();
+    console.error_lines(&format!(
+        "Warning: nothing was registered, because no service is defined in {}.\n\
+         This command reads only `service` and `services` blocks. To check a service, put the\n\
+         `check` block inside its `service` block. To check the node, put the file into the\n\
+         agent's configuration directory and run `tribune reload`.",
+        quoted.join(", ")
+    ));
 }
 
 /// Builds a service definition from the flags of `services register`.

@@ -75,3 +75,18 @@ fn check_flags_that_cannot_work_are_refused() {
         check_refused(&format!("services register -name=web {flags}"), 1, error);
     }
 }
+
+#[test]
+fn register_warns_about_a_file_without_a_service() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("check.hcl");
+    std::fs::write(&path, r#"check { name = "disk" ttl = "1m" }"#).unwrap();
+    let line = format!("services register {}", path.display());
+
+    let (code, output, errors) = run_as("tribune", &line);
+    assert_eq!((code, output.as_str()), (0, ""), "{errors}");
+    for part in ["no service is defined in", "check.hcl", "`service` block"] {
+        assert!(errors.contains(part), "{errors}");
+    }
+    assert_eq!(run_as("consul", &line), (0, String::new(), String::new()));
+}
