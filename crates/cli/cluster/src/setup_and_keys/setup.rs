@@ -67,8 +67,7 @@ the directory of the first one as -primary:
         ),
         Flag::text(
             "out",
-            "The directory to write to. Required. Keep it safe: it contains the CA's private \
-             key, and later runs need it.",
+            "The directory to write to. Keep it safe, because it holds the CA's private key.",
         ),
         Flag::text("datacenter", "The name of the datacenter. Defaults to dc1."),
         Flag::text(
@@ -82,9 +81,7 @@ the directory of the first one as -primary:
         ),
         Flag::text(
             "encrypt",
-            "The gossip key to write to all directories, for example after you have rotated it \
-             with \"keyring -use\". By default, the first run generates a key, and later runs \
-             keep it.",
+            "The gossip key to write into all directories, for example after rotating it.",
         ),
         Flag::uint(
             "days",
