@@ -13,7 +13,9 @@ if [ "${BENCH_ISOLATED_PID:-}" != $$ ]; then
 fi
 ip link set lo up
 ulimit -n "$(ulimit -Hn)"
-unset "${!CONSUL_@}"
+# Clears the variables that configure a client, under both of their names.
+unset "${!CONSUL_@}" "${!TRIBUNE_HTTP_@}" "${!TRIBUNE_GRPC_@}" "${!TRIBUNE_TLS_@}" \
+  "${!TRIBUNE_CLIENT_@}" TRIBUNE_CACERT TRIBUNE_CAPATH TRIBUNE_NAMESPACE TRIBUNE_PARTITION
 export no_proxy='*' LC_ALL=C
 directory=$(mktemp -d)
 

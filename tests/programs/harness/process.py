@@ -147,11 +147,26 @@ class Sandbox(ExitStack):
         return path
 
 
+# The prefixes of the variables that configure a client. Other TRIBUNE_* variables configure the
+# tests themselves.
+_CLIENT_VARIABLES = (
+    "CONSUL_",
+    "NOMAD_",
+    "TRIBUNE_CA",
+    "TRIBUNE_CLIENT_",
+    "TRIBUNE_GRPC_",
+    "TRIBUNE_HTTP_",
+    "TRIBUNE_NAMESPACE",
+    "TRIBUNE_PARTITION",
+    "TRIBUNE_TLS_",
+)
+
+
 def _environment(extra: Mapping[str, str] | None) -> dict[str, str]:
     """Leaves out the variables that would point a program at the user's cluster or proxy."""
     inherited = {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(("CONSUL_", "NOMAD_")) and not name.lower().endswith("_proxy")
+        if not name.startswith(_CLIENT_VARIABLES) and not name.lower().endswith("_proxy")
     }
     return {**inherited, **(extra or {})}
