@@ -748,6 +748,34 @@ fn keys_without_effect_are_reported() {
 }
 
 #[test]
+fn the_shell_of_a_docker_check_gets_a_warning() {
+    let warnings = |hcl: &str| {
+        let hcl = format!("enable_local_script_checks = true\n{hcl}");
+        check(&hcl).unwrap().warnings
+    };
+    let docker = r#"name = "mem" docker_container_id = "c" args = ["true"] interval = "9s""#;
+    let without_shell = format!("check {{ {docker} }}");
+    assert_eq!(warnings(&without_shell), Vec::<String>::new());
+
+    let block = format!(r#"check {{ {docker} shell = "/bin/bash" }}"#);
+    let sidecar = format!("connect {{ sidecar_service {{ {block} }} }}");
+    let in_service = |inner: &str| format!(r#"service {{ name = "web" port = 80 {inner} }}"#);
+    for (hcl, subject) in [
+        (block.clone(), r#"check "mem""#),
+        (in_service(&block), r#"a check of service "web""#),
+        (in_service(&block.repeat(2)), r#"a check of service "web""#),
+        (in_service(&sidecar), r#"a check of service "web""#),
+    ] {
+        let found = warnings(&hcl);
+        let start = format!("{subject}: shell has no effect");
+        assert!(
+            matches!(&*found, [one] if one.starts_with(&start)),
+            "{hcl}: {found:?}"
+        );
+    }
+}
+
+#[test]
 fn rates_and_networks_that_would_stop_the_agent_are_named() {
     for key in [
         "rpc_rate",

@@ -15,6 +15,7 @@ mod backup;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 mod consul_agents;
+mod docker_checks;
 pub mod feature_gates;
 pub(crate) mod hardened;
 mod kv_replication;
@@ -248,6 +249,7 @@ pub fn complete(
 
     complete_size_limits(config, findings);
     check_services_and_checks(config, host, findings);
+    docker_checks::warn_of_shells(config.declared.expose(), findings);
     check_https(config, findings);
     hardened::complete(config, findings);
     cluster::refuse_unsupported(config, settings, host, findings);
