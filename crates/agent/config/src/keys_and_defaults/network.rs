@@ -35,11 +35,13 @@ settings! { NodeConfig "The identity of the node."
            root CA of the mesh. If you connect several datacenters, set the same value in all of \
            them.";
     kv_replication "kv_replication" Map "" reload
-        : "The KV prefixes that this datacenter replicates, each with the datacenter that it comes \
-           from, such as `\"app/\" = \"east\"`. Set it on the servers. You can list up to 64 \
-           prefixes, which must end with a slash and must not overlap.";
+        : "Replicates KV prefixes from other datacenters into this one: `\"app/\" = \"east\"` \
+           replicates all keys under `app/` from the datacenter east. Set it on the servers. You \
+           can list up to 64 prefixes, which must end with a slash and must not overlap.";
     region "locality.region" Text "" : "The region that this node is in, such as `\"eu-west\"`.";
-    zone "locality.zone" Text "" : "The zone that this node is in, within its region.";
+    zone "locality.zone" Text ""
+        : "The availability zone that this node is in. It has an effect only together with \
+           `region`.";
     tagged_addresses "tagged_addresses" Map ""
         : "Additional addresses of this node, by name. The catalog lists them with the node, for \
            clients that need a particular one.";
@@ -79,11 +81,13 @@ pub const NETWORK: &[Row] = keys! {
            return for it. If `bind_addr` is `\"0.0.0.0\"`, the agent picks one of the machine's \
            addresses. Set this key if the agent picks the wrong one, or runs behind NAT.";
     "advertise_addr_ipv4" Text "" used
-        : "The IPv4 address of a node that has both IPv4 and IPv6. The catalog lists it as the \
-           tagged address `lan_ipv4`.";
+        : "The IPv4 address of a node that has both IPv4 and IPv6, which the catalog lists as the \
+           tagged address `lan_ipv4`. If `advertise_addr` is not set and `bind_addr` is an IPv4 \
+           address, this also becomes the node's main address.";
     "advertise_addr_ipv6" Text "" used
-        : "The IPv6 address of a node that has both IPv4 and IPv6. The catalog lists it as the \
-           tagged address `lan_ipv6`.";
+        : "The IPv6 address of a node that has both IPv4 and IPv6, which the catalog lists as the \
+           tagged address `lan_ipv6`. If `advertise_addr` is not set and `bind_addr` is an IPv6 \
+           address, this also becomes the node's main address.";
     "advertise_addr_wan" Text "" flag("advertise-wan") used
         help("IP address at which other datacenters reach this node")
         : "The IP address at which other datacenters reach this node. Set it if they cannot reach \
@@ -125,13 +129,15 @@ pub const NETWORK: &[Row] = keys! {
            Set it, usually to 8502, on agents that serve such clients.";
     "ports.grpc_tls" Int "" flag("grpc-tls-port") used
         help("port for gRPC over TLS, or -1 to turn it off; 8503 on servers")
-        : "The port from which Envoy and gRPC clients get their configuration over TLS. The port \
-           stays closed unless the agent has a certificate, such as the one in \
-           `tls.grpc.cert_file`. Use -1 to turn it off.";
+        : "The port from which Envoy and gRPC clients get their configuration over TLS, or -1 to \
+           turn it off. The port stays closed unless the agent has a certificate, such as the one \
+           in `tls.grpc.cert_file`. If you set neither this key nor `addresses.grpc_tls`, it opens \
+           only on addresses that also serve the HTTP API.";
     "ports.server" Int "8300" flag("server-port") used
         help("port on which a server accepts connections from other agents")
-        : "The TCP port on which a server or a keeper accepts connections from other agents. Every \
-           agent in the datacenter must be able to reach it.";
+        : "The TCP port on which a server accepts connections from other agents. Every agent in \
+           the datacenter must be able to reach it. A client agent opens this port only if it has \
+           `keeper` set.";
     "ports.serf_lan" Int "8301" flag("serf-lan-port") used
         help("port for gossip within the datacenter, or -1 to turn it off")
         : "The port for gossip within the datacenter, over UDP and TCP. All agents must be able to \
@@ -186,7 +192,7 @@ settings! { JoinConfig "The agents to join, and gossip."
            periods of `retry_interval`. With 0, the agent keeps trying forever.";
     "retry_max_wan" Count "0" flag("retry-max-wan")
         help("has no effect: a server keeps trying to join other datacenters")
-        : "Tribune uses fixed values instead.";
+        : "A server never stops trying to join other datacenters.";
     "primary_gateways" List "" flag("primary-gateway")
         help("has no effect: mesh gateways are not supported")
         : "Mesh gateways, cluster peering and serverless functions are not supported.";
@@ -202,7 +208,8 @@ settings! { JoinConfig "The agents to join, and gossip."
     wan_reconnect_timeout "reconnect_timeout_wan" Duration "72h"
         : "How long a failed server of another datacenter stays in the list of WAN members before \
            it is removed.";
-    "advertise_reconnect_timeout" Duration "0s" : "Tribune uses fixed values instead.";
+    "advertise_reconnect_timeout" Duration "0s"
+        : "Each agent applies its own `reconnect_timeout` to all failed nodes.";
     "server_rejoin_age_max" Duration "168h" idle("the cluster refuses servers that it removed")
         : "The cluster refuses servers that it has removed, whatever their age.";
     allowed_networks "serf_lan_allowed_cidrs" Cidrs "" flag("serf-lan-allowed-cidrs") guards
@@ -220,13 +227,15 @@ settings! { JoinConfig "The agents to join, and gossip."
            have no label, so set it to `\"\"` in a cluster that was migrated from Consul.";
     serves_consul_agents "serve_consul_agents" Bool "false"
         : "Lets Consul's client agents join this cluster and use its servers during a \
-           [migration](../user/migration/README.md). It also empties `gossip_label`, which is its \
-           only effect on a client agent. Set `tls.internal_rpc.verify_incoming` too, or anyone \
-           who can reach the server port can send requests without the gossip key.";
+           [migration](../user/migration/README.md). On a client agent, it only sets \
+           `gossip_label` to `\"\"`, as Consul's agents require. On servers, also set \
+           `tls.internal_rpc.verify_incoming`, or anyone who can reach the server port can send \
+           requests without the gossip key.";
     starts_in_standby "start_in_standby" Bool "false"
-        : "Makes a new, empty cluster start in standby, where it refuses writes until a migration \
-           switches over to it. It applies only to servers with `serve_consul_agents` or an empty \
-           `gossip_label`, and never to a cluster that has data.";
+        : "Makes a new, empty cluster refuse writes until a \
+           [migration](../user/migration/README.md) from Consul switches over to it. It applies \
+           only to servers with `serve_consul_agents` or an empty `gossip_label`, and never to a \
+           cluster that has data.";
     "encrypt" Secret "" flag("encrypt") used guards
         help("key that encrypts gossip, as `tribune keygen` prints it")
         : "The key that encrypts gossip, which must be the same on all agents: 16 or 32 bytes in \
@@ -245,36 +254,38 @@ settings! { JoinConfig "The agents to join, and gossip."
            the agent then has only the key in `encrypt`, and forgets changes made with `tribune \
            keyring`.";
     gossip_interval "gossip_lan.gossip_interval" Duration "200ms"
-        : "How often the agent sends news, such as a join or a failure, to other agents. A shorter \
-           interval spreads news faster and uses more bandwidth.";
+        : "How often the agent gossips membership changes, such as a join or a failure, to other \
+           agents. A shorter interval spreads changes faster and uses more bandwidth.";
     gossip_nodes "gossip_lan.gossip_nodes" Count "3"
-        : "The number of randomly chosen agents that receive news in each round of gossip.";
+        : "The number of randomly chosen agents to which the agent sends each round of gossip.";
     probe_interval "gossip_lan.probe_interval" Duration "500ms"
         : "How often the agent probes one other agent to see whether it is alive. A longer \
            interval causes less traffic, but failures are detected later.";
     probe_timeout "gossip_lan.probe_timeout" Duration "200ms"
         : "How long the agent waits for the answer to a probe before it asks other agents to try. \
-           Keep it above the round-trip time of your network.";
+           Keep it above the round-trip time of your network. The agent never waits longer than \
+           `probe_interval`, so you may have to raise both.";
     suspicion_mult "gossip_lan.suspicion_mult" Count "3"
         : "Scales the time that an unresponsive agent has to answer before it is declared failed. \
            Raise it if short pauses make healthy nodes appear to fail.";
     retransmit_mult "gossip_lan.retransmit_mult" Count "4"
-        : "Scales how many times the agent repeats each piece of news. Raise it if your network \
+        : "Scales how many times the agent repeats each gossip message. Raise it if your network \
            loses many packets.";
     wan_gossip_interval "gossip_wan.gossip_interval" Duration "500ms" dev("100ms")
-        : "How often a server sends news, such as a join or a failure, to the other servers of all \
-           datacenters.";
+        : "How often a server gossips membership changes, such as a join or a failure, to the \
+           other servers of all datacenters.";
     wan_gossip_nodes "gossip_wan.gossip_nodes" Count "3"
-        : "The number of randomly chosen servers that receive news in each round of gossip.";
+        : "The number of randomly chosen servers to which a server sends each round of gossip.";
     wan_probe_interval "gossip_wan.probe_interval" Duration "5s" dev("100ms")
         : "How often a server probes one other server to see whether it is alive.";
     wan_probe_timeout "gossip_wan.probe_timeout" Duration "3s" dev("100ms")
         : "How long a server waits for the answer to a probe before it asks other servers to try. \
-           Keep it above the round-trip time between your datacenters.";
+           Keep it above the round-trip time between your datacenters. The server never waits \
+           longer than `probe_interval`, so you may have to raise both.";
     wan_suspicion_mult "gossip_wan.suspicion_mult" Count "6" dev("3")
         : "Scales the time that an unresponsive server has to answer before it is declared failed. \
            Raise it if the links between your datacenters often stall.";
     wan_retransmit_mult "gossip_wan.retransmit_mult" Count "4"
-        : "Scales how many times a server repeats each piece of news. Raise it if the links \
+        : "Scales how many times a server repeats each gossip message. Raise it if the links \
            between your datacenters lose many packets.";
 }

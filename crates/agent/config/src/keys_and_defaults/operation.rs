@@ -19,9 +19,10 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
            leader. Run three or five servers in each datacenter, and client agents on all other \
            machines.";
     is_keeper "keeper" Bool "false"
-        : "Makes a client agent hold a share of the catalog, which other client agents can query \
-           [while no server is reachable](../user/when-servers-fail.md). Choose at least two \
-           keepers. The key has no effect on a server.";
+        : "Makes a client agent keep a replica of part of the catalog, so that other client agents \
+           can still look up services [while no server is \
+           reachable](../user/when-servers-fail.md). Such an agent is called a keeper, and you \
+           should have at least two. The key has no effect on a server.";
     bootstrap "bootstrap" Bool "false" flag("bootstrap")
         help("let this server start a new cluster on its own")
         : "Lets this server start a new cluster on its own, like `bootstrap_expect = 1`. Never set \
@@ -110,9 +111,8 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
         : "Tuning for Consul's Raft library and log store. Tribune has its own.";
     "disable_remote_exec" Bool "true" idle("no agent runs commands for others")
         : "Tribune never runs commands for other agents.";
-    "disable_update_check" Bool "false" used
-        : "Accepted for compatibility with Consul. Tribune never checks for new versions, whatever \
-           the value.";
+    "disable_update_check" Bool "true"
+        : "Tribune never checks for new versions.";
     "disable_anonymous_signature" Bool "false" dev("true")
         : "Tribune never checks for new versions.";
     disable_coordinates "disable_coordinates" Bool "false"
@@ -179,9 +179,9 @@ settings! { TelemetryConfig "Which metrics are reported, and where."
         : "Prefixes of metrics to report (`+`) or to drop (`-`), such as `[\"-consul.raft\", \
            \"+consul.raft.apply\"]`. The longest matching prefix decides.";
     prometheus_retention "telemetry.prometheus_retention_time" Duration "0s"
-        : "Any value above zero makes the agent serve Prometheus metrics at \
-           `/v1/agent/metrics?format=prometheus`. The length of time makes no difference, so \
-           `\"60s\"` will do.";
+        : "Any value above zero, such as `\"60s\"`, makes the agent serve Prometheus metrics at \
+           `/v1/agent/metrics?format=prometheus`. Unlike in Consul, the key is only a switch: the \
+           length of time does not decide how long metrics are kept.";
     statsd_address "telemetry.statsd_address" Text ""
         : "The host and port of a statsd server, to which the agent sends its metrics over UDP \
            every ten seconds.";
@@ -269,8 +269,9 @@ settings! { BackupConfig "The backups that the leader makes."
         : "How many backups to keep in `backup.directory`, or 0 for all of them. If you set only \
            `backup.keep_for`, their number is not limited.";
     keep_for "backup.keep_for" Duration "0s" reload
-        : "How long to keep backups in `backup.directory`, such as `\"720h\"`. Zero means no \
-           limit. If you also set `backup.keep`, a backup must be within both limits to be kept.";
+        : "How long to keep backups in `backup.directory`, such as `\"720h\"`, or zero for no \
+           limit. If you also set `backup.keep`, a backup must be within both limits to be kept. \
+           The newest backup is never deleted.";
     timeout "backup.timeout" Duration "10m" reload
         : "How long one backup may take before it counts as failed. Raise it for a large cluster \
            or a slow upload.";

@@ -40,11 +40,13 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
            again. The agent uses the shortest of this value, `acl.policy_ttl` and \
            `acl.role_ttl`.";
     acl_policy_ttl "acl.policy_ttl" Duration "30s"
-        : "Another limit on how long a client agent caches permissions. The agent uses the \
-           shortest of this value, `acl.token_ttl` and `acl.role_ttl`.";
+        : "Limits how long a client agent caches the permissions of a token. Tribune has no \
+           separate cache for policies, so the shortest of this value, `acl.token_ttl` and \
+           `acl.role_ttl` applies to everything.";
     acl_role_ttl "acl.role_ttl" Duration "30s"
-        : "Another limit on how long a client agent caches permissions. The agent uses the \
-           shortest of this value, `acl.token_ttl` and `acl.policy_ttl`.";
+        : "Limits how long a client agent caches the permissions of a token. Tribune has no \
+           separate cache for roles, so the shortest of this value, `acl.token_ttl` and \
+           `acl.policy_ttl` applies to everything.";
     acl_key_list_policy "acl.enable_key_list_policy" Bool "false" guards
         : "Requires the `list` permission to list keys or read them recursively. Without this \
            setting, `read` is enough.";
@@ -208,9 +210,10 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "Additional IP addresses for the client agent's certificate. Set them if other machines \
            call the agent's HTTPS port by address.";
     "auto_encrypt.token" Secret "" used
-        : "A token with which a new client agent gets its certificate, as an alternative to \
-           `acl.tokens.agent`. It must have the policy `tribune-new-node`, like the one that \
-           `tribune setup` creates.";
+        : "A token that new client agents can share, so that you need not create \
+           `acl.tokens.agent` for each one. An agent uses it to get its certificate and a token of \
+           its own, which it saves in `data_dir`. The shared token needs the policy \
+           `tribune-new-node`, like the one that `tribune setup` creates.";
 
     "audit.enabled" Bool "false" used guards
         : "Writes an [audit log](../user/security/audit.md) of requests that change something, \
@@ -295,8 +298,9 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
            should stand on its own.";
     "config_entries.bootstrap" Objects "" used reload
         : "Configuration entries, such as `proxy-defaults`, that the leader creates if they do not \
-           exist. Set it on the servers. Existing entries are not updated, so use `tribune config \
-           write` for later changes.";
+           exist. Set it on the servers of the primary datacenter, since it has no effect \
+           elsewhere. Existing entries are not updated, so use `tribune config write` for later \
+           changes.";
     "xds.update_max_per_second" Float "250" reload
         : "Tuning for the way that Consul's servers configure proxies.";
 }

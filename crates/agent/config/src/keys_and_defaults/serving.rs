@@ -41,8 +41,9 @@ settings! { DnsConfig "How DNS answers."
         : "Answers with only the healthy instances in the caller's zone, or else those in its \
            region, or else all of them. Set `locality` on each agent to use this.";
     udp_answers_max "dns_config.udp_answer_limit" Count "3" reload
-        : "The maximum number of records in a UDP answer to a client that does not use EDNS. The \
-           agent treats values above 8 as 8.";
+        : "The maximum number of records in a UDP answer, unless the client uses EDNS to accept \
+           more than 512 bytes. The agent treats values above 8 as 8. Do not use 0, which leaves \
+           such answers empty.";
     a_records_max "dns_config.a_record_limit" Count "0" reload
         : "The maximum number of addresses in the answer to an A, AAAA or ANY query for a service. \
            With 0, there is no limit.";
@@ -53,8 +54,8 @@ settings! { DnsConfig "How DNS answers."
         : "Turns off the compression of names in DNS answers. Set it only for a client that cannot \
            read compressed answers.";
     node_meta_txt "dns_config.enable_additional_node_meta_txt" Bool "true" reload
-        : "Adds a node's `node_meta` to DNS answers as additional TXT records. Turn it off to make \
-           answers smaller.";
+        : "Adds a node's `node_meta` to DNS answers as TXT records. Turn it off to make answers \
+           smaller. A TXT query for a node then returns no records either.";
     recursor_strategy "dns_config.recursor_strategy" Text "sequential" reload
         one_of("sequential, random")
         : "The order in which the agent tries the `recursors`. Use `\"random\"` to spread the \
@@ -103,7 +104,7 @@ settings! { HttpConfig "How HTTP answers."
            turn it off, the agent ignores that parameter.";
     header_bytes_max "http_config.max_header_bytes" Bytes "0" guards
         : "The maximum size of a request's URL and headers together, in bytes. With 0, the limit \
-           is 128 KiB.";
+           is 128 KiB. The agent treats other values below 8 KiB as 8 KiB.";
     "http_config.read_header_timeout" Duration "10s" : "Tribune uses fixed values instead.";
     "http_config.read_timeout" Duration "30s" : "Tribune uses fixed values instead.";
     "http_config.write_timeout" Duration "30s" : "Tribune uses fixed values instead.";
@@ -130,8 +131,9 @@ settings! { ChecksConfig "Services and checks of this agent."
            agent. Set it to keep a short outage from removing services that ask for a very short \
            time.";
     first_run_delay "check_first_run_delay" Duration "0s"
-        : "How long a new check waits before its first run, unless its interval is shorter. Set it \
-           if your services need time to start.";
+        : "The minimum time that a new check waits before its first run, unless its interval is \
+           shorter. The agent may wait longer, to spread the runs of its checks. Set it if your \
+           services need time to start.";
     discard_output "discard_check_output" Bool "false" reload
         : "Discards the output of checks, so that only their status is recorded. Turn it on if \
            output that changes at every run causes too many writes.";
@@ -139,7 +141,8 @@ settings! { ChecksConfig "Services and checks of this agent."
         help("allow checks that run a command, even from the HTTP API")
         : "Allows checks that run a command, including checks registered through the HTTP API. \
            Anyone who may register a check can then run commands on this machine, so prefer \
-           `enable_local_script_checks`.";
+           `enable_local_script_checks`. With `hardened`, this key allows only the checks in \
+           configuration files.";
     enable_local_scripts "enable_local_script_checks" Bool "false"
         flag("enable-local-script-checks") guards
         help("allow checks that run a command, but only in configuration files")
@@ -169,31 +172,34 @@ settings! { ChecksConfig "Services and checks of this agent."
            up to 64 of these blocks.";
     "load_balancer" Objects "" used reload
         : "Runs a load balancer inside the agent, which spreads requests over the healthy \
-           instances of a service. With routes, several listeners or certificates, the same block \
-           is a [front door](../user/front-door/README.md) for many services. Repeat the block for \
-           each load balancer.";
+           instances of a service. With routes and certificates, it becomes a reverse proxy for \
+           many services, which this manual calls a [front door](../user/front-door/README.md). \
+           Repeat the block for each load balancer.";
     sync_interval "ae_interval" Duration "1m"
-        : "How often the agent compares all its services and checks with the catalog, and repairs \
-           any difference. Changes are sent at once regardless, so you rarely need to set this.";
+        : "The minimum time between two anti-entropy runs, in which the agent compares its \
+           services and checks with the catalog and repairs any difference. The agent adds a \
+           random delay of up to the same length. It sends changes at once regardless, so you \
+           rarely need to set this.";
 }
 
 settings! { FlapConfig "How checks that keep changing are held."
     enabled "flap.enabled" Bool "false"
-        : "Holds a check that keeps changing at its worse status until it is stable. Turn it on if \
-           unstable instances keep entering and leaving DNS.";
+        : "Turns on flap damping for all checks of this agent. With the defaults, a check counts \
+           as flapping after three changes in quick succession.";
     penalty "flap.penalty" Count "1000"
-        : "The points that a check gets each time its status changes.";
+        : "The amount by which a check's penalty score rises each time its status changes.";
     half_life "flap.half_life" Duration "60s"
-        : "The time in which a check loses half of its points. A longer time holds unstable checks \
-           for longer.";
+        : "The time in which a check's penalty score falls by half. With a longer time, a flapping \
+           check must be stable for longer before it can pass again.";
     ceiling "flap.ceiling" Count "8000"
-        : "The most points that a check can have, which limits how long it is held after its last \
-           change. It must be above `flap.suppress_threshold`.";
+        : "The highest penalty score that a check can reach, which limits how long it counts as \
+           flapping after its last change. It must be above `flap.suppress_threshold`.";
     suppress_threshold "flap.suppress_threshold" Count "2500"
-        : "A check with more points than this is held at its worse status.";
+        : "The penalty score above which a check counts as flapping, so that its reported status \
+           cannot improve.";
     reuse_threshold "flap.reuse_threshold" Count "1000"
-        : "A held check is released when its points have fallen to this number. It must be below \
-           `flap.suppress_threshold`.";
+        : "The penalty score at which a flapping check reports its real status again. It must be \
+           below `flap.suppress_threshold`.";
 }
 
 settings! { UiConfig "The UI."
@@ -231,8 +237,9 @@ settings! { UiConfig "The UI."
 
 settings! { LimitsConfig "What clients may ask for."
     http_conns_per_client_max "limits.http_max_conns_per_client" Count "200" reload guards
-        : "The maximum number of HTTP connections from one IP address. Raise it if an application \
-           holds many blocking queries open, or if many clients share an address.";
+        : "The maximum number of HTTP connections from one IP address, or 0 for no limit. Raise it \
+           if an application holds many blocking queries open, or if many clients share an \
+           address.";
     https_handshake_timeout "limits.https_handshake_timeout" Duration "5s" guards
         : "How long an HTTPS client has to complete its TLS handshake before the agent closes the \
            connection.";
@@ -274,8 +281,9 @@ settings! { LimitsConfig "What clients may ask for."
         : "How long a blocking query waits for a change if the request has no `wait` parameter.";
     query_time_max "max_query_time" Duration "600s" flag("max-query-time")
         help("longest time that a blocking query may wait")
-        : "The longest time that a blocking query waits, whatever its `wait` parameter says. Lower \
-           it if a proxy in front of the agent closes quiet connections sooner.";
+        : "The highest value of a blocking query's `wait` parameter that the agent honours. It \
+           does not shorten `default_query_time`. Lower both if a proxy in front of the agent \
+           closes quiet connections sooner.";
     discovery_stale_max "discovery_max_stale" Duration "0s"
         : "Lets catalog and health reads that name no consistency mode return data up to this age. \
            Set it to keep those reads working during a leader election without changing your \

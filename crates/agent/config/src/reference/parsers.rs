@@ -6,11 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
+use std::time::Duration;
 
 use regex::Regex;
 use serde_json::{Value as Json, json};
 use tribune_api::agent::{CheckDefinition, CheckRegistration, ServiceDefinition};
 use tribune_api::schema::{Schema, Type};
+use tribune_balancer_core::limits::Limits;
 use tribune_file_sync::SyncSettings;
 
 use super::blocks::inner_keys;
@@ -20,7 +22,7 @@ use crate::validation::load_balancers::BalancerConfig;
 
 /// The blocks of a service whose keys have no entries, because they repeat those of another block
 /// or have no effect.
-const UNLISTED_BLOCKS: [&str; 9] = [
+const UNLISTED_BLOCKS: [&str; 11] = [
     "service.ai",
     "service.check",
     "service.checks",
@@ -29,8 +31,14 @@ const UNLISTED_BLOCKS: [&str; 9] = [
     "service.proxy.local_service_ports",
     "service.proxy.mesh_gateway",
     "service.proxy.transparent_proxy",
+    "service.proxy.upstreams.config.limits.passive_health_check",
+    "service.proxy.upstreams.config.mesh_gateway",
     "service.proxy.upstreams.mesh_gateway",
 ];
+
+/// The maps in a service whose keys are not in its schema, because the mesh decodes them.
+const PROXY_CONFIG: &str = "service.proxy.config";
+const UPSTREAM_CONFIG: &str = "service.proxy.upstreams.config";
 
 /// A key that resembles no valid one, so that a parser lists all keys instead of suggesting one.
 const UNKNOWN_KEY: &str = "zzzzzzzzzz";
@@ -38,7 +46,54 @@ const UNKNOWN_KEY: &str = "zzzzzzzzzz";
 #[test]
 fn the_keys_of_services_are_described() {
     let schema = Schema::of::<ServiceDefinition>();
-    assert_described("service", &schema_keys(&schema, &schema.root, "service"));
+    let mut keys = schema_keys(&schema, &schema.root, "service");
+    // The keys of these two maps have tests of their own.
+    keys.extend(described_keys(PROXY_CONFIG));
+    keys.extend(described_keys(UPSTREAM_CONFIG));
+    assert_described("service", &keys);
+}
+
+#[test]
+fn the_keys_in_the_config_of_a_proxy_are_described() {
+    let source = include_str!("../../../../core/mesh-model/src/settings.rs");
+    let mut keys = keys_of_struct(PROXY_CONFIG, source, "ProxyConfig");
+    let bindings = format!("{PROXY_CONFIG}.envoy_gateway_bind_addresses");
+    keys.extend(keys_of_struct(&bindings, source, "Binding"));
+    keys.extend(Limits::time_names().map(|name| format!("{PROXY_CONFIG}.{name}_ms")));
+    keys.extend(Limits::count_names().map(|name| format!("{PROXY_CONFIG}.{name}")));
+    assert_eq!(normalise(&described_keys(PROXY_CONFIG)), normalise(&keys));
+}
+
+#[test]
+fn the_described_limits_of_a_proxy_are_its_defaults() {
+    let default_of = |name: &str| literal_default(&format!("{PROXY_CONFIG}.{name}"))?.as_u64();
+    let mut limits = Limits::default();
+    for name in Limits::time_names() {
+        let time = default_of(&format!("{name}_ms")).map(Duration::from_millis);
+        limits.set_time(name, time).unwrap();
+    }
+    for name in Limits::count_names() {
+        limits.set_count(name, default_of(name)).unwrap();
+    }
+    assert_eq!(limits, Limits::default());
+}
+
+#[test]
+fn the_keys_in_the_config_of_an_upstream_are_described() {
+    let source = include_str!("../../../../core/mesh-model/src/settings.rs");
+    let mut keys = keys_of_struct(UPSTREAM_CONFIG, source, "UpstreamConfig");
+    let source = include_str!("../../../../core/mesh-model/src/entry/defaults.rs");
+    for (name, type_name) in [
+        ("limits", "UpstreamLimits"),
+        ("passive_health_check", "PassiveHealthCheck"),
+    ] {
+        let block = format!("{UPSTREAM_CONFIG}.{name}");
+        keys.extend(keys_of_struct(&block, source, type_name));
+    }
+    assert_eq!(
+        normalise(&described_keys(UPSTREAM_CONFIG)),
+        normalise(&keys)
+    );
 }
 
 #[test]
@@ -93,11 +148,7 @@ fn the_keys_of_the_ca_are_described() {
     let block = "connect.ca_config";
     let source = include_str!("../validation/certificates.rs");
     let accepted = keys_in_text(block, source, r#"\("(\w+)", (?:_|Some)"#);
-    // This parser ignores underscores.
-    let normalise = |keys: BTreeSet<String>| -> BTreeSet<String> {
-        keys.iter().map(|key| key.replace('_', "")).collect()
-    };
-    assert_eq!(normalise(described_keys(block)), normalise(accepted));
+    assert_eq!(normalise(&described_keys(block)), normalise(&accepted));
 }
 
 #[test]
@@ -152,6 +203,21 @@ fn keys_in_text(block: &str, text: &str, pattern: &str) -> BTreeSet<String> {
     pattern
         .captures_iter(text)
         .map(|found| format!("{block}.{}", found.get(1).unwrap().as_str()))
+        .collect()
+}
+
+/// Returns the keys of a struct that `source` declares with `objects!`, as keys of `block`.
+fn keys_of_struct(block: &str, source: &str, type_name: &str) -> BTreeSet<String> {
+    let start = format!("pub struct {type_name} {{");
+    let (_, rest) = source.split_once(&start).unwrap();
+    let (fields, _) = rest.split_once("\n    }").unwrap();
+    keys_in_text(block, fields, r#"pub \w+: .+ = "(\w+)""#)
+}
+
+/// Returns the keys as a parser sees them that ignores case and underscores.
+fn normalise(keys: &BTreeSet<String>) -> BTreeSet<String> {
+    keys.iter()
+        .map(|key| key.replace('_', "").to_lowercase())
         .collect()
 }
 

@@ -30,8 +30,7 @@ pub const TOPICS: &[Topic] = &[
     Topic {
         title: "The node",
         subjects: "node_name node_id node_meta datacenter locality data_dir pid_file \
-            auto_reload_config paths_relative_to_file leave_on_terminate skip_leave_on_interrupt \
-            disable_update_check",
+            auto_reload_config paths_relative_to_file leave_on_terminate skip_leave_on_interrupt",
     },
     Topic {
         title: "Servers and keepers",
@@ -105,6 +104,10 @@ pub const TOPICS: &[Topic] = &[
     Topic {
         title: "Sidecars and proxies",
         subjects: "service.connect service.proxy",
+    },
+    Topic {
+        title: "Options of proxies and upstreams",
+        subjects: "service.proxy.config service.proxy.upstreams.config",
     },
     Topic {
         title: "Watching for changes",

@@ -748,6 +748,14 @@ fn keys_without_effect_are_reported() {
 }
 
 #[test]
+fn only_asking_for_an_update_check_gets_a_warning() {
+    let disabled = check("disable_update_check = true").unwrap();
+    assert_eq!(disabled.warnings, Vec::<String>::new());
+    let enabled = check("disable_update_check = false").unwrap();
+    assert_eq!(enabled.unused, ["disable_update_check"]);
+}
+
+#[test]
 fn the_shell_of_a_docker_check_gets_a_warning() {
     let warnings = |hcl: &str| {
         let hcl = format!("enable_local_script_checks = true\n{hcl}");

@@ -184,8 +184,6 @@ const CHECK_TLS: &str = "enable_agent_tls_for_checks = true";
 
 /// Used keys without a reader.
 const WITHOUT_READER: &[&str] = &[
-    // This agent never checks for new versions.
-    "disable_update_check",
     // The rules use them.
     "server",
     "bootstrap_expect",

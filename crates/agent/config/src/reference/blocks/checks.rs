@@ -15,9 +15,10 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The service instance that the check belongs to. Without it, the check belongs to the \
            node, and its failure affects all services there. It is ignored inside a `service` \
            block.";
-    "check.token" "string (secret)" "the agent's tokens"
-        : "The token with which the agent registers and updates the check. It is ignored inside a \
-           `service` block.";
+    "check.token" "string (secret)" "`service.token` or `acl.tokens.agent`"
+        : "The token with which the agent registers and updates the check. Without it, a check of \
+           a service uses the service's token, and a check of the node uses `acl.tokens.agent`. \
+           The key is ignored inside a `service` block.";
     "check.notes" "string" "none"
         : "A description for people, such as what to do when the check fails.";
     "check.status" "string" "`\"critical\"`"
@@ -70,20 +71,23 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Runs the command in `check.args` inside this Docker container. The agent reaches Docker \
            through `DOCKER_HOST`, or else its usual socket.";
     "check.shell" "string" "none"
-        : "Accepted for compatibility with Consul. Commands always run without a shell.";
+        : "Has no effect, because the agent runs `check.args` directly, even in a container. A \
+           Docker check in a configuration file gets a warning if it sets this key. To use a \
+           shell, write `args = [\"/bin/sh\", \"-c\", \"COMMAND\"]`.";
     "check.alias_service" "string" "none"
         : "The ID of a service instance whose health this check mirrors. The instance is on this \
            agent, unless you set `check.alias_node`.";
     "check.alias_node" "string" "none"
-        : "The node that runs `check.alias_service`. On its own, it makes the check mirror that \
-           node's health.";
+        : "The node that runs the instance in `check.alias_service`. If you set no service, the \
+           check mirrors the health of the node itself.";
     "check.os_service" "string" "none" : "Refused, because Tribune cannot check Windows services.";
     "check.success_before_passing" "integer" "`0`"
-        : "How many runs in a row must succeed before the check passes again. Set it to keep an \
-           unstable instance out for longer. It does not apply to TTL and alias checks.";
+        : "How many runs in a row must succeed before a failed check passes again. The first \
+           result of a new check always applies at once. The key has no effect on TTL and alias \
+           checks.";
     "check.failures_before_critical" "integer" "`0`"
-        : "How many runs in a row must fail before the check turns critical. Set it to tolerate a \
-           single failed run. It does not apply to TTL and alias checks.";
+        : "How many runs in a row must fail before the check turns critical. The first result of a \
+           new check always applies at once. The key has no effect on TTL and alias checks.";
     "check.failures_before_warning" "integer" "`check.failures_before_critical`"
         : "How many runs in a row must fail before the check shows a warning. It cannot be higher \
            than `check.failures_before_critical`.";

@@ -25,15 +25,17 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The peers whose connections must begin with a PROXY protocol header. Set it behind a \
            TCP load balancer, so that the address of the real client is known.";
     "load_balancer.mesh_service" "string" "none"
-        : "The identity with which the load balancer calls services in the mesh. Routes with \
-           `load_balancer.routes.mesh` require it, and intentions must allow its calls.";
+        : "The service name that the load balancer presents when it calls services in the mesh. \
+           Routes with `load_balancer.routes.mesh` require it. Your intentions must allow calls \
+           from this name.";
     "load_balancer.cert_file" "string" "none"
         : "A PEM file with the certificate that clients see. Without `listen_https`, it makes \
            `listen` serve TLS.";
     "load_balancer.key_file" "string" "none" : "A PEM file with the private key for `cert_file`.";
     "load_balancer.certificates" "list of blocks" "none"
-        : "Several certificates. The load balancer chooses one by the name that the client asks \
-           for, and notices when the files change.";
+        : "Several certificates, of which the load balancer chooses one by the name that the \
+           client asks for. Changed files apply without a reload. If no other listener can serve \
+           TLS, `listen` does.";
     "load_balancer.certificates.cert_file" "string" "required"
         : "A PEM file with the certificate and its chain.";
     "load_balancer.certificates.key_file" "string" "required"
@@ -97,9 +99,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The rule for a Traefik router whose tags give none. In the rule, `{{ normalize .Name \
            }}` stands for the name of the service.";
     "load_balancer.traefik_shared_from" "list of strings" "none"
-        : "The services whose Traefik middlewares and services the tags of other services may use, \
-           or `[\"*\"]` for all. Without it, all middlewares are shared, and no Traefik services \
-           are.";
+        : "The services whose Traefik definitions other services may refer to in their own tags, \
+           or `[\"*\"]` for all. This covers both `middlewares` and `services` definitions. If the \
+           list is empty, every middleware can be referred to, but no `services` definition can.";
     "load_balancer.access_log" "block" ""
         : "Logs one line for each request or TCP connection. Without the block, nothing is \
            logged.";

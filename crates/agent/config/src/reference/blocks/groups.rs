@@ -14,8 +14,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The owner and permissions of the Unix sockets in `addresses`. Use them to decide which \
            local users can reach the agent.";
     "gossip_lan" "block" ""
-        : "How quickly the agents of a datacenter detect failures and spread news. The defaults \
-           suit a local network. No value may be zero.";
+        : "How quickly the agents of a datacenter detect failures and tell each other about them. \
+           The defaults suit a local network. No value may be zero.";
     "gossip_wan" "block" ""
         : "Like `gossip_lan`, for the gossip between the servers of different datacenters.";
     "acl" "block" "" : "The settings of [access control](../user/access/README.md).";
@@ -40,8 +40,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "http_config" "block" "" : "How the agent answers requests to its HTTP API.";
     "ui_config" "block" "" : "The settings of the [web UI](../user/ui/README.md).";
     "flap" "block" ""
-        : "Dampens checks whose status keeps changing. Each change gives a check points, which \
-           decay over time.";
+        : "Keeps a flapping check, whose status changes again and again, from moving its instance \
+           in and out of DNS. Each change adds to the check's penalty score, which decays over \
+           time. While the score is high, the reported status can get worse but not better.";
     "limits" "block" "" : "Limits that protect the agent and the servers from their clients.";
     "limits.request_limits" "block" ""
         : "Limits the rate of requests on each server. Session renewals, deregistrations and the \

@@ -31,8 +31,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Prefers instances on the same `\"node\"`, or in the same `\"zone\"` or `\"region\"`. \
            Other instances get requests only if the nearby ones cannot take them.";
     "load_balancer.retries" "integer" "`2`"
-        : "How many times a failed request is retried on another instance, if that is safe. \
-           Overall, at most a fifth of all requests are retried.";
+        : "How many times a failed request is retried on another instance, if that is safe. To \
+           protect overloaded instances, only one request in five is retried after a burst of \
+           1,000 retries.";
     "load_balancer.max_requests" "integer" "`1024`"
         : "The maximum number of requests that one instance handles at a time. An instance at the \
            limit receives no more.";
@@ -60,7 +61,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "How long an instance has to begin its response after the request has ended. Raise it \
            for slow requests and long polling.";
     "load_balancer.request_timeout" "duration" "no limit"
-        : "The time from the end of a request to the end of its response, including all retries.";
+        : "How long an instance has to send its whole response, counted from when the client has \
+           finished sending the request. Retries count towards this time.";
     "load_balancer.drain_timeout" "duration" "`\"30s\"`"
         : "How long requests in progress may take to finish when the load balancer stops.";
     "load_balancer.idle_timeout" "duration" "`\"125s\"`"
@@ -76,16 +78,18 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Disconnects a client that reads nothing for this long. Buffers can hide a lot of slow \
            reading, so choose minutes.";
     "load_balancer.half_close_timeout" "duration" "`\"30s\"`"
-        : "How long an HTTP/1 client that has closed its side of the connection waits for the next \
-           part of its response. With 0, its request is dropped at once.";
+        : "Some HTTP/1 clients close the sending side of their connection and still expect a \
+           response. The load balancer drops such a request if the instance sends nothing for this \
+           long. With 0, it drops the request at once.";
     "load_balancer.continue_timeout" "duration" "`\"5s\"`"
-        : "If an instance ignores `Expect: 100-continue` for this long, the load balancer asks the \
-           client for the body itself.";
+        : "How long to wait for an instance to answer a request's `Expect: 100-continue` header. \
+           After that, the load balancer itself tells the client to send the body.";
     "load_balancer.handshake_timeout" "duration" "`\"10s\"`"
-        : "How long a client has for its TLS handshake, and an instance to begin HTTP/2.";
+        : "How long a client has to complete its TLS handshake. The same limit applies to the \
+           HTTP/2 handshake with an instance.";
     "load_balancer.discard_timeout" "duration" "`\"30s\"`"
-        : "How long the load balancer keeps reading the rest of a request that has already been \
-           answered.";
+        : "How long a client may keep sending a request's body after the response has been sent, \
+           as when an instance rejects an upload early. The load balancer discards that data.";
     "load_balancer.max_connections" "integer" "`10000`"
         : "The maximum number of client connections and HTTP/2 requests on each listener. At the \
            limit, idle connections are closed and new ones wait.";
@@ -100,6 +104,6 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The largest request body, in bytes, that is kept for a retry. A request with a larger \
            body is not retried once the body is being sent.";
     "load_balancer.stream_window_bytes" "integer" "`262144`"
-        : "How many bytes an HTTP/2 sender may be ahead of its reader. Raise it to speed up large \
-           transfers over long distances.";
+        : "The HTTP/2 flow-control window: how many bytes of a request or response may be sent but \
+           not yet read. Raise it to speed up large transfers over long distances.";
 };

@@ -7,6 +7,7 @@ mod checks;
 mod front_doors;
 mod groups;
 mod load_balancers;
+mod proxy_config;
 mod routes;
 mod security;
 mod services;
@@ -36,6 +37,8 @@ pub fn inner_keys() -> impl Iterator<Item = &'static BlockKey> {
     [
         security::KEYS,
         services::KEYS,
+        proxy_config::PROXY_KEYS,
+        proxy_config::UPSTREAM_KEYS,
         checks::KEYS,
         watches::KEYS,
         syncs::KEYS,

@@ -9,8 +9,10 @@ pub const KEYS: &[BlockKey] = block_keys! {
            `load_balancer.routes.split`, `load_balancer.routes.redirect` or \
            `load_balancer.routes.respond`.";
     "load_balancer.routes.host" "string or list of strings" "any host"
-        : "Matches requests for one of these hosts. A name may contain one `*`, as in \
-           `\"*.example.org\"`.";
+        : "Matches requests for one of these hosts, each of which may contain one `*`, as in \
+           `\"*.example.org\"`. A list is accepted only in a front door, for example with \
+           `load_balancer.listen_https` or with a route that has keys other than `host`, `path` \
+           and `service`. Otherwise, write one route for each host.";
     "load_balancer.routes.host_regex" "string" "none"
         : "Matches requests whose host matches this regular expression.";
     "load_balancer.routes.path" "string" "any path"
@@ -37,17 +39,21 @@ pub const KEYS: &[BlockKey] = block_keys! {
            connections, and `\"tls\"` does so after decrypting them. `\"passthrough\"` forwards \
            TLS connections by their server name without decrypting them.";
     "load_balancer.routes.service" "string" "none" : "The service to which the route forwards.";
-    "load_balancer.routes.tags" "list of strings" "none"
-        : "Forwards only to instances that have all of these tags.";
-    "load_balancer.routes.filter" "string" "none"
-        : "Forwards only to instances that match this filter expression.";
+    "load_balancer.routes.tags" "list of strings" "none, or `load_balancer.tags`"
+        : "Forwards only to instances that have all of these tags. A route to \
+           `load_balancer.service` that sets neither this key nor `filter` inherits both from the \
+           load balancer.";
+    "load_balancer.routes.filter" "string" "none, or `load_balancer.filter`"
+        : "Forwards only to instances that match this filter expression. It is inherited in the \
+           same way as `tags`.";
     "load_balancer.routes.port" "integer" "the registered port"
         : "The port to use on each instance, for example to reach an admin port.";
     "load_balancer.routes.instance_protocol" "string" "as `load_balancer.instance_tls` says"
         : "How to talk to the instances: `\"http\"`, `\"https\"`, or `\"h2c\"` for HTTP/2 without \
            TLS.";
     "load_balancer.routes.instance_skip_verify" "boolean" "`false`"
-        : "Accepts any certificate from the instances of this route.";
+        : "Accepts any certificate from the instances of this route. If \
+           `load_balancer.instance_skip_verify` is on, a route cannot turn verification back on.";
     "load_balancer.routes.host_header" "string" "the client's"
         : "The `Host` header that instances receive: a fixed name, or `\"instance\"` for their own \
            address.";
@@ -102,11 +108,12 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Redirects the request instead of forwarding it. Give a URL for a temporary redirect, or \
            a block with the following keys.";
     "load_balancer.routes.redirect.to" "string" "required"
-        : "The URL to redirect to. `$host` and `$path` stand for those of the request. With \
-           `regex`, this is the replacement instead.";
+        : "The URL to redirect to, in which `$host` and `$path` stand for the request's host and \
+           path. If you set `regex`, this value replaces the match, and can refer to its groups as \
+           `$1`, `$2` and so on.";
     "load_balancer.routes.redirect.regex" "string" "none"
         : "A regular expression for the request's whole URL, whose groups `to` can use.";
-    "load_balancer.routes.redirect.status" "integer" "a temporary redirect"
+    "load_balancer.routes.redirect.status" "integer" "302 for GET, or 307 for methods such as POST"
         : "The status of the redirect: 301, 302, 303, 307 or 308.";
     "load_balancer.routes.respond" "block" ""
         : "Answers the request with a fixed response, such as a maintenance notice.";
@@ -119,8 +126,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Whether `load_balancer.acme` orders certificates for this route's hosts. Turn it off \
            for hosts that the CA cannot validate.";
     "load_balancer.routes.middlewares" "list of strings" "none"
-        : "The names of entries in `load_balancer.middlewares`, which run in this order before the \
-           route's own steps.";
+        : "The names of the entries in `load_balancer.middlewares` to apply to this route. They \
+           run in this order, before the route's own access rules, limits and rewrites.";
     "load_balancer.routes.allow" "list of networks" "any client"
         : "Refuses clients outside these networks with status 403. An empty list refuses \
            everyone.";
@@ -134,7 +141,7 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.rate_limit.requests" "integer" "required"
         : "The number of requests that are allowed in each `period`.";
     "load_balancer.routes.rate_limit.period" "duration" "`\"1s\"`"
-        : "The time to which `requests` refers.";
+        : "The length of time in which the number of `requests` is allowed, such as `\"1m\"`.";
     "load_balancer.routes.rate_limit.burst" "integer" "the value of `requests`"
         : "How many requests may arrive at once.";
     "load_balancer.routes.rate_limit.per" "string" "`\"client\"`"
@@ -212,8 +219,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.response_headers.add" "map of strings" "none"
         : "Response headers to add, in addition to any that the instance sent.";
     "load_balancer.middlewares" "map of blocks" "none"
-        : "Named groups of steps that routes can share, such as `middlewares { office { allow = \
-           [\"10.0.0.0/8\"] } }`. A group accepts the keys of a route from \
-           `load_balancer.routes.allow` to `load_balancer.routes.response_headers`, except those \
-           that refer to the route's path.";
+        : "Named sets of access rules, limits, rewrites and header changes that several routes can \
+           share, such as `middlewares { office { allow = [\"10.0.0.0/8\"] } }`. A set accepts the \
+           route keys that this page lists from `load_balancer.routes.allow` to \
+           `load_balancer.routes.response_headers`. The exceptions are `replace_prefix` and \
+           `strip_prefix = true`, which need a route's path.";
 };

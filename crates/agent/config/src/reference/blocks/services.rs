@@ -103,9 +103,6 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "service.proxy.upstreams.local_bind_address" "string" "`\"127.0.0.1\"`"
         : "The address on which the proxy listens for this upstream. Anyone who can connect to it \
            calls the upstream with this service's identity.";
-    "service.proxy.upstreams.config" "map" "none"
-        : "Options for calls to this upstream, such as `\"protocol\"` and \
-           `\"connect_timeout_ms\"`. Prefer configuration entries, which apply to all callers.";
     "service.proxy.upstreams.destination_peer" "string" "none"
         : "Not supported, because Tribune has no cluster peering. If it is set, the upstream's \
            port stays closed.";
@@ -124,10 +121,6 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Has no effect, because Tribune does not support mesh gateways.";
     "service.proxy.upstreams.centrally_configured" "boolean" "`false`"
         : "Marks an upstream that comes from a configuration entry. Leave it unset in files.";
-    "service.proxy.config" "map" "none"
-        : "Options of the proxy, such as `\"protocol\"`, `\"bind_address\"` and \
-           `\"local_request_timeout_ms\"`. They override those in the `proxy-defaults` entry. See \
-           [Operating the mesh](../user/mesh/operating.md).";
     "service.proxy.expose" "block" ""
         : "Opens individual HTTP paths of the application to callers that have no mesh \
            certificate.";
@@ -153,7 +146,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "service.proxy.access_logs.type" "string" "`\"stdout\"`"
         : "Where the log goes: `\"stdout\"`, `\"stderr\"` or `\"file\"`.";
     "service.proxy.access_logs.path" "string" "none"
-        : "The file to write, if `type` is `\"file\"`.";
+        : "The file to write the log to. Set it together with `type = \"file\"`. Without a path, \
+           that type logs to standard output.";
     "service.proxy.access_logs.json_format" "string" "none"
         : "A custom JSON format for Envoy's log lines.";
     "service.proxy.access_logs.text_format" "string" "none"
