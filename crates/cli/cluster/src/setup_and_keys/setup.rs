@@ -67,7 +67,8 @@ the directory of the first one as -primary:
         ),
         Flag::text(
             "out",
-            "The directory to write to. Keep it safe, because it holds the CA's private key.",
+            "The directory to write to. Required. Keep it safe, because it holds the CA's private \
+             key.",
         ),
         Flag::text("datacenter", "The name of the datacenter. Defaults to dc1."),
         Flag::text(
