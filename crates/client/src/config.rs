@@ -117,7 +117,7 @@ impl Config {
     }
 
     /// Reads the settings from the environment. Each variable has two names, such as
-    /// `TRIBUNE_HTTP_ADDR` and `CONSUL_HTTP_ADDR`. If both are set, the `TRIBUNE_*` name wins.
+    /// `TRIBUNE_HTTP_ADDR` and `CONSUL_HTTP_ADDR`. If both are set, the `CONSUL_*` name wins.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -599,18 +599,18 @@ mod tests {
     }
 
     #[test]
-    fn tribune_variables_win_unless_they_are_empty() {
+    fn tribune_variables_apply_unless_consuls_are_set() {
         let config = Config::from_lookup(|name| match name {
             "TRIBUNE_HTTP_ADDR" => Some("tribune:1".into()),
             "CONSUL_HTTP_ADDR" => Some("consul:1".into()),
-            "TRIBUNE_HTTP_TOKEN" => Some("secret".into()),
-            "CONSUL_HTTP_TOKEN_FILE" => Some("/no/such/file".into()),
-            "TRIBUNE_CACERT" => Some(String::new()),
-            "CONSUL_CACERT" => Some("ca.pem".into()),
+            "CONSUL_HTTP_TOKEN" => Some("secret".into()),
+            "TRIBUNE_HTTP_TOKEN_FILE" => Some("/no/such/file".into()),
+            "CONSUL_CACERT" => Some(String::new()),
+            "TRIBUNE_CACERT" => Some("ca.pem".into()),
             _ => None,
         });
         let config = config.unwrap();
-        assert_eq!(config.address, "tribune:1");
+        assert_eq!(config.address, "consul:1");
         assert_eq!(config.token, Some(Token::new("secret")));
         assert_eq!(config.tls_files.ca_file, Some("ca.pem".into()));
     }

@@ -13,7 +13,7 @@ use crate::config::Endpoint;
 pub use crate::feed::events::{EventReader, EventStream};
 pub use crate::feed::parse::{Parser as EventParser, RawEvent};
 pub use crate::kv::exact::{SHORTENED, is_clean};
-pub use crate::variables::variable_in_effect;
+pub use crate::variables::{tribune_variable, variable_in_effect};
 pub use crate::watch::next_index;
 use crate::{Client, Error};
 

@@ -1,32 +1,31 @@
 //! The two names of each environment variable. Wherever a `CONSUL_*` variable is read, the
-//! `TRIBUNE_*` variable with the same suffix works too, and takes precedence unless it is empty.
+//! `TRIBUNE_*` variable with the same suffix works too.
+//!
+//! If both are set, the `CONSUL_*` variable wins. Other tools in the same shell read only that one,
+//! so all of them then use the same agent and the same token.
 
 const CONSUL_PREFIX: &str = "CONSUL_";
 const TRIBUNE_PREFIX: &str = "TRIBUNE_";
-/// The suffixes of the two variables that supply a token. They are overridden as a pair, because
-/// `CONSUL_HTTP_TOKEN_FILE` would otherwise win over `TRIBUNE_HTTP_TOKEN`.
-const TOKEN_SUFFIXES: [&str; 2] = ["HTTP_TOKEN", "HTTP_TOKEN_FILE"];
+/// The two variables that supply a token. Their names are chosen together, because
+/// `TRIBUNE_HTTP_TOKEN_FILE` would otherwise win over `CONSUL_HTTP_TOKEN`.
+const TOKEN_VARIABLES: [&str; 2] = ["CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
 
-/// Returns the name of the variable to read for `name`: its `TRIBUNE_*` form if that overrides it,
-/// and otherwise `name` itself. `has_value` says whether a variable is set and is not empty.
+/// Returns the name of the variable to read for `name`, which is either `name` or its `TRIBUNE_*`
+/// form. `has_value` says whether a variable is set and is not empty.
 pub fn variable_in_effect(name: &str, has_value: &dyn Fn(&str) -> bool) -> String {
-    let Some(suffix) = name.strip_prefix(CONSUL_PREFIX) else {
-        return name.to_owned();
-    };
-    let is_overridden = if TOKEN_SUFFIXES.contains(&suffix) {
-        TOKEN_SUFFIXES
-            .iter()
-            .any(|suffix| has_value(&tribune_name(suffix)))
+    let has_consul_value = if TOKEN_VARIABLES.contains(&name) {
+        TOKEN_VARIABLES.into_iter().any(has_value)
     } else {
-        has_value(&tribune_name(suffix))
+        has_value(name)
     };
-    if is_overridden {
-        tribune_name(suffix)
-    } else {
-        name.to_owned()
+    match tribune_variable(name) {
+        Some(alternative) if !has_consul_value && has_value(&alternative) => alternative,
+        _ => name.to_owned(),
     }
 }
 
-fn tribune_name(suffix: &str) -> String {
-    format!("{TRIBUNE_PREFIX}{suffix}")
+/// Returns the `TRIBUNE_*` form of a `CONSUL_*` variable's name, and `None` for any other name.
+pub fn tribune_variable(name: &str) -> Option<String> {
+    let suffix = name.strip_prefix(CONSUL_PREFIX)?;
+    Some(format!("{TRIBUNE_PREFIX}{suffix}"))
 }

@@ -44,9 +44,10 @@ type Reader struct {
 	Values string
 	// From is the id of an event, an index, "now", or empty for a snapshot. Each event updates it.
 	From string
-	// Address defaults to CONSUL_HTTP_ADDR, and then to 127.0.0.1:8500. It may have a scheme.
+	// Address defaults to CONSUL_HTTP_ADDR or TRIBUNE_HTTP_ADDR, and then to 127.0.0.1:8500.
+	// It may have a scheme.
 	Address string
-	// Token defaults to CONSUL_HTTP_TOKEN.
+	// Token defaults to CONSUL_HTTP_TOKEN or TRIBUNE_HTTP_TOKEN.
 	Token string
 	// Client defaults to http.DefaultClient. It must have no Timeout.
 	Client *http.Client
@@ -158,7 +159,7 @@ func decode(name string, data []byte) (Event, error) {
 }
 
 func (r *Reader) open(ctx context.Context) (io.ReadCloser, error) {
-	address := cmp.Or(r.Address, os.Getenv("CONSUL_HTTP_ADDR"), "127.0.0.1:8500")
+	address := cmp.Or(r.Address, os.Getenv("CONSUL_HTTP_ADDR"), os.Getenv("TRIBUNE_HTTP_ADDR"), "127.0.0.1:8500")
 	if !strings.Contains(address, "://") {
 		address = "http://" + address
 	}
@@ -170,7 +171,8 @@ func (r *Reader) open(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	if token := cmp.Or(r.Token, os.Getenv("CONSUL_HTTP_TOKEN")); token != "" {
+	token := cmp.Or(r.Token, os.Getenv("CONSUL_HTTP_TOKEN"), os.Getenv("TRIBUNE_HTTP_TOKEN"))
+	if token != "" {
 		request.Header.Set("X-Consul-Token", token)
 	}
 	response, err := cmp.Or(r.Client, http.DefaultClient).Do(request)

@@ -38,3 +38,23 @@ func TestAReaderGoesOnAfterItsLastWholeEventAndEndsAtARefusal(t *testing.T) {
 		t.Fatalf("%q until %s", seen, reader.From)
 	}
 }
+
+func TestTribunesVariablesApplyUnlessConsulsAreSet(t *testing.T) {
+	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "event: key\nid: 1\ndata: {\"Name\":%q}\n\n", r.Header.Get("X-Consul-Token"))
+	}))
+	defer agent.Close()
+	t.Setenv("CONSUL_HTTP_ADDR", "")
+	t.Setenv("TRIBUNE_HTTP_ADDR", agent.URL)
+	t.Setenv("TRIBUNE_HTTP_TOKEN", "tribune")
+	for consulToken, expected := range map[string]string{"": "tribune", "consul": "consul"} {
+		t.Setenv("CONSUL_HTTP_TOKEN", consulToken)
+		reader := Reader{Topics: []string{"kv:a"}}
+		for event, err := range reader.Events(context.Background()) {
+			if err != nil || event.Name != expected {
+				t.Errorf("sent the token %q instead of %q: %v", event.Name, expected, err)
+			}
+			break
+		}
+	}
+}

@@ -122,7 +122,7 @@ impl Console {
     }
 
     /// Returns an environment variable unchanged. Here, as in all methods that read a variable, a
-    /// `TRIBUNE_*` variable takes precedence over the `CONSUL_*` variable `name`.
+    /// `CONSUL_*` variable that is not set falls back to its `TRIBUNE_*` form.
     pub fn variable_os(&self, name: &str) -> Option<OsString> {
         (self.variables)(&self.variable_in_effect(name))
     }

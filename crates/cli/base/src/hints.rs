@@ -38,7 +38,7 @@ pub fn lacks_token(client: &Client) -> bool {
 pub fn missing_token(problem: &str) -> String {
     format!(
         "{problem}\n\
-         Set TRIBUNE_HTTP_TOKEN, or pass -token=TOKEN or -token-file=FILE.\n\
+         Set CONSUL_HTTP_TOKEN, or pass -token=TOKEN or -token-file=FILE.\n\
          See {}",
         Page::ACCESS_CONTROL
     )
@@ -69,6 +69,10 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
             how_to_set_address(console, "HOST:PORT"),
             Page::GETTING_STARTED
         ),
+        Obstacle::TimedOut => format!(
+            "{address} did not answer in time.\n\
+             Check the address, any firewall in between, and the agent's log."
+        ),
         Obstacle::NeedsHttps => tls_hint(&format!(
             "The agent at {address} expects HTTPS.\nTo use it, {}.",
             how_to_set_address(console, &with_scheme("https", &address))
@@ -80,11 +84,11 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
         )),
         Obstacle::UnknownCa => tls_hint(&format!(
             "The agent at {address} has a certificate from an unknown CA.\n\
-             To trust your cluster's CA, pass -ca-file=FILE or set TRIBUNE_CACERT."
+             To trust your cluster's CA, pass -ca-file=FILE or set CONSUL_CACERT."
         )),
         Obstacle::WrongServerName => tls_hint(&format!(
             "The agent at {address} has a certificate for another name.\n\
-             To expect that name, pass -tls-server-name=NAME or set TRIBUNE_TLS_SERVER_NAME."
+             To expect that name, pass -tls-server-name=NAME or set CONSUL_TLS_SERVER_NAME."
         )),
         Obstacle::NeedsClientCertificate => tls_hint(&format!(
             "The agent at {address} requires a client certificate.\n\
@@ -102,7 +106,7 @@ fn tls_hint(text: &str) -> String {
 fn how_to_set_address(console: &Console, address: &str) -> String {
     let flag = console.last_address_flag;
     if flag == ADDRESS_FLAG {
-        format!("pass -{flag}={address} or set TRIBUNE_HTTP_ADDR")
+        format!("pass -{flag}={address} or set CONSUL_HTTP_ADDR")
     } else {
         format!("pass -{flag}={address}")
     }

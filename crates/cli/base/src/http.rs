@@ -1,8 +1,9 @@
 //! The flags that all commands share for reaching an agent, and the client that is built from them.
 //! A flag takes precedence over the corresponding environment variable. This file uses the
-//! `CONSUL_*` names, and `Console` substitutes the `TRIBUNE_*` variables that override them.
+//! `CONSUL_*` names, and `Console` falls back to the `TRIBUNE_*` names.
 
 use tribune_api::flags::parse_bool;
+use tribune_client::raw::tribune_variable;
 use tribune_client::{Client, Config, Proxies};
 
 use super::command::Failure;
@@ -19,51 +20,51 @@ pub(crate) const AGENT_FLAGS: &[Flag] = &[
     Flag::text(
         ADDRESS_FLAG,
         "The address of the agent: host:port, https://host:port or unix:///path. Defaults to \
-         TRIBUNE_HTTP_ADDR or CONSUL_HTTP_ADDR, and then to 127.0.0.1:8500.",
+         CONSUL_HTTP_ADDR or TRIBUNE_HTTP_ADDR, and then to 127.0.0.1:8500.",
     ),
     Flag::text(
         "token",
-        "The ACL token to send. Defaults to TRIBUNE_HTTP_TOKEN or CONSUL_HTTP_TOKEN.",
+        "The ACL token to send. Defaults to CONSUL_HTTP_TOKEN or TRIBUNE_HTTP_TOKEN.",
     ),
     Flag::text(
         "token-file",
-        "A file that contains the ACL token. Defaults to TRIBUNE_HTTP_TOKEN_FILE or \
-         CONSUL_HTTP_TOKEN_FILE.",
+        "A file that contains the ACL token. Defaults to CONSUL_HTTP_TOKEN_FILE or \
+         TRIBUNE_HTTP_TOKEN_FILE.",
     ),
     Flag::text(
         "ca-file",
-        "The CA certificate that verifies the agent over HTTPS. Defaults to TRIBUNE_CACERT or \
-         CONSUL_CACERT.",
+        "The CA certificate that verifies the agent over HTTPS. Defaults to CONSUL_CACERT or \
+         TRIBUNE_CACERT.",
     ),
     Flag::text(
         "ca-path",
         "A directory of CA certificates that verify the agent over HTTPS. Defaults to \
-         TRIBUNE_CAPATH or CONSUL_CAPATH.",
+         CONSUL_CAPATH or TRIBUNE_CAPATH.",
     ),
     Flag::text(
         "client-cert",
-        "The client certificate to present to the agent. Defaults to TRIBUNE_CLIENT_CERT or \
-         CONSUL_CLIENT_CERT.",
+        "The client certificate to present to the agent. Defaults to CONSUL_CLIENT_CERT or \
+         TRIBUNE_CLIENT_CERT.",
     ),
     Flag::text(
         "client-key",
-        "The private key of the client certificate. Defaults to TRIBUNE_CLIENT_KEY or \
-         CONSUL_CLIENT_KEY.",
+        "The private key of the client certificate. Defaults to CONSUL_CLIENT_KEY or \
+         TRIBUNE_CLIENT_KEY.",
     ),
     Flag::text(
         "tls-server-name",
-        "The name to expect in the agent's certificate. Defaults to TRIBUNE_TLS_SERVER_NAME or \
-         CONSUL_TLS_SERVER_NAME, and then to the host in the agent's address.",
+        "The name to expect in the agent's certificate. Defaults to CONSUL_TLS_SERVER_NAME or \
+         TRIBUNE_TLS_SERVER_NAME, and then to the host in the agent's address.",
     ),
     Flag::text(
         "namespace",
-        "The namespace to work in (Consul Enterprise). Defaults to TRIBUNE_NAMESPACE or \
-         CONSUL_NAMESPACE.",
+        "The namespace to work in (Consul Enterprise). Defaults to CONSUL_NAMESPACE or \
+         TRIBUNE_NAMESPACE.",
     ),
     Flag::text(
         "partition",
-        "The partition to work in (Consul Enterprise). Defaults to TRIBUNE_PARTITION or \
-         CONSUL_PARTITION.",
+        "The partition to work in (Consul Enterprise). Defaults to CONSUL_PARTITION or \
+         TRIBUNE_PARTITION.",
     ),
 ];
 
@@ -102,6 +103,7 @@ const SHORT_FILE_BYTES: u64 = 16;
 /// Builds the client that the flags and the environment describe.
 pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> {
     warn_about_invalid_bools(console);
+    warn_about_overridden_variables(console);
     for (variable, flag) in VARIABLES {
         let is_overridden_by_flag =
             flags.given(flag).is_some() || is_overridden_token_variable(flags, variable);
@@ -137,8 +139,8 @@ fn build_client(console: &Console, flags: &Parsed) -> Result<Client, tribune_cli
 /// Returns the effective value of a `CONSUL_*` variable: the value of its flag if that is given,
 /// and otherwise the value from the environment.
 fn setting(console: &Console, flags: &Parsed, variable: &str) -> Option<String> {
-    // The client also asks for the `TRIBUNE_*` names, whose values would then override the flags.
-    // `Console` returns those values under the `CONSUL_*` names instead.
+    // The client also asks for the `TRIBUNE_*` names. `Console` has already returned their values
+    // under the `CONSUL_*` names, where the rules below apply to them.
     if !variable.starts_with("CONSUL_") {
         return None;
     }
@@ -168,6 +170,23 @@ fn counts_as_unset(variable: &str, value: &str) -> bool {
 fn is_overridden_token_variable(flags: &Parsed, variable: &str) -> bool {
     let has_token_flag = flags.given("token").is_some() || flags.given("token-file").is_some();
     has_token_flag && variable.starts_with("CONSUL_HTTP_TOKEN")
+}
+
+/// Warns about each `TRIBUNE_*` variable whose value is not used, because a `CONSUL_*` one is set.
+fn warn_about_overridden_variables(console: &mut Console) {
+    if console.is_consul() {
+        return;
+    }
+    for (variable, _) in VARIABLES {
+        if let Some(name) = tribune_variable(variable)
+            && let Some(value) = console.non_empty_variable(&name)
+            && console.variable(variable) != Some(value)
+        {
+            console.error(&format!(
+                "{name} has no effect, because a CONSUL_* variable for the same setting is set"
+            ));
+        }
+    }
 }
 
 fn warn_about_invalid_bools(console: &mut Console) {

@@ -15,17 +15,17 @@ use super::Agent;
 pub(super) const ADDRESS: Flag = Flag::text(
     "grpc-addr",
     "The address of the agent's gRPC port: host:port, https://host:port or unix://path. Defaults \
-     to TRIBUNE_GRPC_ADDR or CONSUL_GRPC_ADDR, and then to the port that the agent reports.",
+     to CONSUL_GRPC_ADDR or TRIBUNE_GRPC_ADDR, and then to the port that the agent reports.",
 );
 pub(super) const CA_FILE: Flag = Flag::text(
     "grpc-ca-file",
-    "Use TLS for the gRPC port, and verify it with this CA file. Defaults to TRIBUNE_GRPC_CACERT \
-     or CONSUL_GRPC_CACERT.",
+    "Use TLS for the gRPC port, and verify it with this CA file. Defaults to CONSUL_GRPC_CACERT \
+     or TRIBUNE_GRPC_CACERT.",
 );
 pub(super) const CA_PATH: Flag = Flag::text(
     "grpc-ca-path",
-    "A directory of CA files for the gRPC port. Defaults to TRIBUNE_GRPC_CAPATH or \
-     CONSUL_GRPC_CAPATH.",
+    "A directory of CA files for the gRPC port. Defaults to CONSUL_GRPC_CAPATH or \
+     TRIBUNE_GRPC_CAPATH.",
 );
 pub(super) const CLIENT_CERT: Flag = Flag::text(
     "grpc-client-cert",

@@ -17,8 +17,10 @@ const NEEDS_HTTPS: [&str; 2] = ["This port needs HTTPS", "HTTP request to an HTT
 /// What has kept a request from getting a useful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// No connection could be opened, or nothing answered on it.
+    /// No connection could be opened.
     Unreachable,
+    /// The connection or the response did not come in time.
+    TimedOut,
     /// The request used plain HTTP, and the port expects HTTPS.
     NeedsHttps,
     /// The request used HTTPS, and the port expects plain HTTP.
@@ -52,10 +54,11 @@ impl Obstacle {
             Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)) => {
                 Some(Obstacle::NeedsClientCertificate)
             }
-            _ if matches!(cause.kind(), ErrorKind::NoConnection | ErrorKind::Timeout) => {
-                Some(Obstacle::Unreachable)
-            }
-            _ => None,
+            _ => match cause.kind() {
+                ErrorKind::NoConnection => Some(Obstacle::Unreachable),
+                ErrorKind::Timeout => Some(Obstacle::TimedOut),
+                _ => None,
+            },
         }
     }
 
@@ -96,5 +99,20 @@ fn is_empty_list(call: &Call, response: &Response<bytes::Bytes>) -> bool {
             .iter()
             .any(|(name, _)| matches!(*name, "recurse" | "keys")),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_agent_is_not_taken_for_an_absent_one() {
+        let request = tokio::time::timeout(Duration::ZERO, pending::<()>());
+        let cause = Cause::timed_out("no answer in time", request.await.unwrap_err());
+        assert_eq!(Obstacle::of_cause(&cause), Some(Obstacle::TimedOut));
     }
 }

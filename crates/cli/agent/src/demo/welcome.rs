@@ -20,9 +20,6 @@ pub(super) struct Shell {
     /// The agent address that commands in the user's shell use by default: `CONSUL_HTTP_ADDR`, or
     /// else the built-in default.
     usual_address: String,
-    /// The variable that changes that address. `CONSUL_HTTP_ADDR` has no effect in a shell that
-    /// has set `TRIBUNE_HTTP_ADDR`.
-    address_variable: String,
 }
 
 impl Shell {
@@ -32,7 +29,6 @@ impl Shell {
         Shell {
             program: invocation(called_as.as_ref()),
             usual_address: address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned()),
-            address_variable: console.variable_in_effect("CONSUL_HTTP_ADDR"),
         }
     }
 }
@@ -56,11 +52,7 @@ pub(super) fn text(shell: &Shell, http: &str, config: &RuntimeConfig, fleet: &Fl
     let export = if http == shell.usual_address {
         String::new()
     } else {
-        format!(
-            "  export {}={}\n",
-            shell.address_variable,
-            address_word(http)
-        )
+        format!("  export CONSUL_HTTP_ADDR={}\n", address_word(http))
     };
     format!(
         "Welcome to Tribune. This demo runs an agent in memory, with four services:
@@ -141,7 +133,6 @@ mod tests {
         let shell = Shell {
             program: "tribune".into(),
             usual_address: usual_address.into(),
-            address_variable: "CONSUL_HTTP_ADDR".into(),
         };
         text(&shell, http, &config, &Fleet::open().unwrap())
     }

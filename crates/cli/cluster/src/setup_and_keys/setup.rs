@@ -507,10 +507,9 @@ fn summary(
         ca.display()
     );
     if let Some(token) = management_token {
-        let variable = console.variable_in_effect("CONSUL_HTTP_TOKEN");
         text += &format!(
             "\nThe management token has all permissions. It is shown only once:\n  \
-             export {variable}={token}\n"
+             export CONSUL_HTTP_TOKEN={token}\n"
         );
     }
     text

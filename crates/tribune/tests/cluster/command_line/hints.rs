@@ -13,7 +13,7 @@ fn a_command_without_an_agent_names_the_address_and_what_to_do() {
         for part in [
             "No agent answers at 127.0.0.1:1.",
             "`tribune agent -dev`",
-            "-http-addr=HOST:PORT or set TRIBUNE_HTTP_ADDR",
+            "-http-addr=HOST:PORT or set CONSUL_HTTP_ADDR",
             "user/getting-started",
         ] {
             assert!(hint.contains(part), "{line}: {hint}");

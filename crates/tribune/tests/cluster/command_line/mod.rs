@@ -196,7 +196,7 @@ fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
     let no_agent = format!(
         "\nNo agent answers at 127.0.0.1:1.\n\
          To start one for a first try, run `tribune agent -dev`.\n\
-         To use another agent, pass -http-addr=HOST:PORT or set TRIBUNE_HTTP_ADDR.\n\
+         To use another agent, pass -http-addr=HOST:PORT or set CONSUL_HTTP_ADDR.\n\
          See {}\n",
         Page::GETTING_STARTED
     );

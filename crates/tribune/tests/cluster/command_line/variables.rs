@@ -20,24 +20,24 @@ fn config(variables: Variables, flags: &Parsed) -> Config {
 }
 
 #[test]
-fn a_flag_wins_over_a_tribune_variable_and_that_over_a_consul_variable() {
+fn a_flag_wins_over_a_consul_variable_and_that_over_a_tribune_variable() {
     let both: Variables = &[
         ("TRIBUNE_HTTP_ADDR", "tribune:1"),
         ("CONSUL_HTTP_ADDR", "consul:1"),
     ];
     let with_flag = Parsed::default().with("http-addr", "flag:1");
     assert_eq!(config(both, &with_flag).address, "flag:1");
-    assert_eq!(config(both, &Parsed::default()).address, "tribune:1");
+    assert_eq!(config(both, &Parsed::default()).address, "consul:1");
 
-    let empty: Variables = &[("TRIBUNE_HTTP_ADDR", ""), ("CONSUL_HTTP_ADDR", "consul:1")];
-    assert_eq!(config(empty, &Parsed::default()).address, "consul:1");
+    let empty: Variables = &[("TRIBUNE_HTTP_ADDR", "tribune:1"), ("CONSUL_HTTP_ADDR", "")];
+    assert_eq!(config(empty, &Parsed::default()).address, "tribune:1");
 }
 
 #[test]
 fn a_token_wins_over_a_token_file_of_lower_precedence() {
     let token: Variables = &[
-        ("TRIBUNE_HTTP_TOKEN", "variable"),
-        ("CONSUL_HTTP_TOKEN_FILE", "/no/such/file"),
+        ("CONSUL_HTTP_TOKEN", "variable"),
+        ("TRIBUNE_HTTP_TOKEN_FILE", "/no/such/file"),
     ];
     let found = config(token, &Parsed::default()).token;
     assert_eq!(found, Some(Token::new("variable")));

@@ -39,8 +39,8 @@ const VARIABLES_INTRODUCTION: &str = "\
 ### Environment variables
 
 Set these variables to avoid repeating the connection flags. Each variable has two names, so that
-scripts written for Consul keep working. A flag overrides its variable, and a `TRIBUNE_` name
-overrides the `CONSUL_` name.";
+scripts written for Consul keep working. A flag overrides its variable. If you set both names, the
+`CONSUL_` one wins, because other tools for Consul read only that one.";
 
 /// The environment variables without their prefixes, each with what it sets.
 const VARIABLES: &[(&str, &str)] = &[
