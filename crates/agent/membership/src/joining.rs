@@ -11,7 +11,7 @@ use tribune_base::entropy::random_u64;
 use tribune_base::manual::Page;
 use tribune_cloud::SearchLog;
 use tribune_config::CloudJoin;
-use tribune_gossip::{JoinResult, Members, NodeName};
+use tribune_gossip::{Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_ordering::Order as _;
 use tribune_replica::cluster_identity::ClusterId;
@@ -143,11 +143,17 @@ async fn join_until_answered(
 ) -> Result<Vec<NodeName>, Stopped> {
     let mut delay = RETRY_DELAY_MIN;
     let mut has_warned = false;
+    let agents = [agent.to_owned()];
     loop {
-        let joined = if has_warned {
-            gossip.join(&[agent.to_owned()]).await?
-        } else {
-            join_and_warn_of_silence(gossip, agent).await?
+        let mut attempt = gossip.join(&agents);
+        let joined = match timeout(SILENCE_MAX, &mut attempt).await {
+            Ok(result) => result?,
+            Err(_) if has_warned => attempt.await?,
+            Err(_) => {
+                warn_of_silence(gossip, agent);
+                has_warned = true;
+                attempt.await?
+            }
         };
         // A host name may resolve to several agents. Reaching one is enough, because that agent
         // knows all other members.
@@ -170,17 +176,11 @@ async fn join_until_answered(
     }
 }
 
-/// Tries once to join `agent`, and logs a warning if that takes longer than `SILENCE_MAX`.
-async fn join_and_warn_of_silence(gossip: &Gossip, agent: &str) -> Result<JoinResult, Stopped> {
-    let agents = [agent.to_owned()];
-    let mut attempt = gossip.join(&agents);
-    if let Ok(result) = timeout(SILENCE_MAX, &mut attempt).await {
-        return result;
-    }
+/// Reports an attempt to join `agent` that has had no answer for `SILENCE_MAX`.
+fn warn_of_silence(gossip: &Gossip, agent: &str) {
     let reason = format!("no answer within {} seconds", SILENCE_MAX.as_secs());
     warn_of_failed_join(agent, &reason);
     gossip.note_join_failure(agent.to_owned(), reason);
-    attempt.await
 }
 
 fn warn_of_failed_join(agent: &str, error: &str) {

@@ -231,6 +231,11 @@ impl Gossip {
             result.failures.splice(..0, unresolved);
             if let Some(failure) = result.failures.first() {
                 self.handle.join_failure.send_replace(Some(failure.clone()));
+            } else {
+                // These agents have answered, so an earlier failure with one of them is over.
+                self.handle.join_failure.send_modify(|failure| {
+                    failure.take_if(|(agent, _)| agents.contains(agent));
+                });
             }
             Ok(result)
         })

@@ -10,7 +10,7 @@ use tribune_testkit::{Agent, AgentCommand, free_port, wait_until_equal};
 use crate::locks::lock_and_run::on_terminal;
 use crate::{program, program_path, temp_dir};
 
-const HOW_TO_PASS_A_TOKEN: &str = "Set TRIBUNE_HTTP_TOKEN, or pass -token";
+const HOW_TO_PASS_A_TOKEN: &str = "Set CONSUL_HTTP_TOKEN, or pass -token";
 
 /// The result of a command.
 #[derive(Debug)]
@@ -204,9 +204,9 @@ fn configuration_errors_point_to_the_reference_once() {
 
 /// Starts a client agent that joins `address`, and waits until its log gives `reason` for the
 /// failure after the line that says that the agent is running.
-fn await_join_warning(address: &str, reason: &str) {
-    let data = temp_dir();
-    let agent = AgentCommand::client(program_path(), "newcomer", data.path(), &[])
+fn await_join_warning(data: &Path, address: &str, reason: &str) -> Agent {
+    let agent = AgentCommand::client(program_path(), "newcomer", data, &[])
+        .arg("-log-level=debug")
         .arg(format!("-retry-join={address}"))
         .spawn()
         .expect("the agent starts");
@@ -218,16 +218,58 @@ fn await_join_warning(address: &str, reason: &str) {
         Ok(after_start.any(is_warning))
     })
     .unwrap_or_else(|error| panic!("{error}: {}", agent.process.log()));
+    agent
 }
 
 #[test]
 fn a_refused_join_is_logged_after_the_agent_says_that_it_runs() {
-    await_join_warning(&format!("127.0.0.1:{}", free_port()), "refused");
+    let data = temp_dir();
+    await_join_warning(
+        data.path(),
+        &format!("127.0.0.1:{}", free_port()),
+        "refused",
+    );
 }
 
 #[test]
 fn a_join_without_an_answer_is_logged_before_it_times_out() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = silent.local_addr().expect("its address");
-    await_join_warning(&address.to_string(), "no answer within 3 seconds");
+    let data = temp_dir();
+    let agent = await_join_warning(
+        data.path(),
+        &address.to_string(),
+        "no answer within 3 seconds",
+    );
+
+    // Closing the listener ends the attempt. That failure must not be a second warning.
+    drop(silent);
+    let count = |level: &str| {
+        let log = agent.process.log();
+        log.lines()
+            .filter(|line| line.contains(level) && line.contains("cannot join an agent"))
+            .count()
+    };
+    wait_until_equal("the failed attempt", &true, || Ok(count("[DEBUG]") > 0)).unwrap();
+    assert_eq!(count("[WARN]"), 1, "{}", agent.process.log());
+}
+
+#[test]
+fn a_tribune_variable_that_is_overridden_gets_a_warning() {
+    let agent = start_dev("");
+    let address = agent.http.to_string();
+    for (tribune_address, is_warned) in [("127.0.0.1:1", true), (address.as_str(), false)] {
+        let done = program(&["members"])
+            .env("CONSUL_HTTP_ADDR", &address)
+            .env("TRIBUNE_HTTP_ADDR", tribune_address)
+            .stderr(Stdio::piped())
+            .output()
+            .expect("it runs");
+        let errors = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.success(), "{errors}");
+        assert_eq!(
+            errors.contains("TRIBUNE_HTTP_ADDR has no effect"),
+            is_warned
+        );
+    }
 }
