@@ -22,6 +22,9 @@ jobs:
           init-shell: none
       - run: .ci/install site
       - run: docs/site/build.py --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
+        env:
+          # The page for unknown addresses needs this path to find its styles.
+          MDBOOK_OUTPUT__HTML__SITE_URL: /${{ github.event.repository.name }}/
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/site

@@ -61,6 +61,18 @@ pub fn anchor(heading: &str) -> String {
         .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
 }
 
+/// Checks that every heading of a page can be linked to by its own text.
+///
+/// # Panics
+/// If two headings have the same anchor.
+pub fn assert_anchors_are_unique(page: &str) {
+    let mut anchors = BTreeSet::new();
+    for heading in headings(page) {
+        let is_new = anchors.insert(anchor(heading));
+        assert!(is_new, "{heading:?} has the anchor of an earlier heading");
+    }
+}
+
 /// The sections of the pages in `docs/reference/details`.
 pub struct Details {
     sections: Vec<Section>,

@@ -10,9 +10,7 @@ mod page;
 mod parsers;
 mod topics;
 
-use std::collections::BTreeSet;
-
-use tribune_testkit::reference::{anchor, assert_up_to_date};
+use tribune_testkit::reference::{assert_anchors_are_unique, assert_up_to_date};
 
 use crate::environment::testing::Sandbox;
 use crate::keys_and_defaults::{is_block, rows};
@@ -42,12 +40,7 @@ fn every_group_contains_keys() {
 
 #[test]
 fn every_heading_has_its_own_anchor() {
-    let page = page::generate();
-    let mut anchors = BTreeSet::new();
-    for heading in page.lines().filter(|line| line.starts_with('#')) {
-        let is_new = anchors.insert(anchor(heading.trim_start_matches('#').trim()));
-        assert!(is_new, "{heading}");
-    }
+    assert_anchors_are_unique(&page::generate());
 }
 
 #[test]

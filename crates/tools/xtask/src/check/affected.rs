@@ -122,12 +122,10 @@ fn rebuilt<'a>(packages: &'a [Package], file: &str) -> Vec<&'a str> {
 }
 
 fn owner<'a>(packages: &'a [Package], file: &str) -> Option<&'a Package> {
-    let is_embedded = UI_FILES.iter().any(|path| file.starts_with(path));
-    let path = workspace::root().join(if is_embedded {
-        "crates/agent/http-api"
-    } else {
-        file
-    });
+    let embedded = EMBEDDED_FILES
+        .iter()
+        .find(|(start, _)| file.starts_with(start));
+    let path = workspace::root().join(embedded.map_or(file, |(_, package)| package));
     packages
         .iter()
         .find(|package| path.starts_with(package.folder()))
@@ -163,8 +161,13 @@ const READERS: &[(&str, &str, &str)] = &[
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
-/// The crate `http-api` embeds them.
-const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
+/// Files that a package embeds from outside its folder: the start of the path, and that folder.
+const EMBEDDED_FILES: [(&str, &str); 4] = [
+    ("ui/index.html", "crates/agent/http-api"),
+    ("ui/src/", "crates/agent/http-api"),
+    ("ui/vendor/", "crates/agent/http-api"),
+    ("docs/reference/openapi.json", "crates/agent/http-endpoints"),
+];
 
 /// Outside the packages, no crate is built from these.
 const NOT_RUST: &[&str] = &[

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::workspace::root;
 
-fn files_below(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(folder: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(folder)
         .expect("a folder")
         .map(|entry| entry.expect("an entry").path());

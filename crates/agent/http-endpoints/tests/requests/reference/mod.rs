@@ -8,12 +8,10 @@ mod model;
 mod page;
 mod yaml;
 
-use std::collections::BTreeSet;
-
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
-use tribune_testkit::reference::{anchor, assert_up_to_date};
+use tribune_testkit::reference::{assert_anchors_are_unique, assert_up_to_date};
 
 use self::model::Document;
 use super::memory::{api, send};
@@ -36,14 +34,6 @@ fn the_reference_is_complete_and_up_to_date() {
     let page = page::render(&document);
     assert_up_to_date("http-api.md", &page);
     assert_anchors_are_unique(&page);
-}
-
-fn assert_anchors_are_unique(page: &str) {
-    let mut anchors = BTreeSet::new();
-    for line in page.lines().filter(|line| line.starts_with("##")) {
-        let is_new = anchors.insert(anchor(line.trim_start_matches('#').trim()));
-        assert!(is_new, "{line:?} has the anchor of an earlier heading");
-    }
 }
 
 #[test]

@@ -2,19 +2,28 @@
 //!
 //! Many metrics appear only in a rare state, such as after a failed backup, so no running agent
 //! can list them all. Their names are string literals, in the files that use the registry.
+//! A name that is computed is not found here, but by the test of a running server's metrics.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use regex::Regex;
 
+use crate::tests::paths::files_below;
 use crate::tests::reference::read;
 use crate::workspace;
 
 const SIDECAR_FILE: &str = "crates/proxy/sidecar/src/monitor.rs";
 const PROCESS_FILE: &str = "crates/agent/telemetry/src/prometheus.rs";
 
-/// A file that matches this pattern may define metrics.
-const USES_REGISTRY: &str = r#"tribune_metrics|\.(counter|gauge|sample|family)\(("|$)"#;
+/// A file that contains one of these strings may define metrics.
+const SIGNS_OF_REGISTRY: [&str; 5] = [
+    "tribune_metrics",
+    ".counter(",
+    ".gauge(",
+    ".sample(",
+    ".family(",
+];
 /// In such a file, a literal with a dot is a metric wherever it stands, even in a table.
 const DOTTED_NAME: &str = r#""([a-z][a-z_]*(?:\.[a-zA-Z][\w-]*)+)""#;
 /// A name without a dot is recognized by the function or the field that it is given to.
@@ -26,14 +35,11 @@ const PLAIN_NAME: &str = concat!(
 const ENDPOINT: &str = r#"endpoint!\(\s*"[^"]+",\s*"(\w+)""#;
 const ENDPOINT_PREFIXES: &str = r#"concat!\("([\w.]+)", \$name\)"#;
 
-/// Literals in those files that look like the names of metrics, but are something else.
-const NOT_METRICS: &[&str] = &[];
-
 /// Returns the name of every metric. Those of the registry lack the configurable prefix.
 pub fn in_source() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for path in registry_users() {
-        names.extend(in_registry_user(&read(&path)));
+    for source in registry_users() {
+        names.extend(in_registry_user(&source));
     }
 
     let process = read(PROCESS_FILE);
@@ -45,21 +51,19 @@ pub fn in_source() -> BTreeSet<String> {
     names
 }
 
-/// Returns the paths of the program's files that may define metrics. git searches for them, because
-/// an unoptimized regular expression would take seconds.
+/// Returns the source of each of the program's files that may define metrics.
 fn registry_users() -> Vec<String> {
-    let listed = workspace::git(&[
-        "grep",
-        "--untracked",
-        "--files-with-matches",
-        "--extended-regexp",
-        USES_REGISTRY,
-        "--",
-        "crates/*.rs",
-        ":!crates/tools/",
-        ":!*/tests*",
-    ]);
-    listed.unwrap().lines().map(str::to_owned).collect()
+    let crates = workspace::root().join("crates");
+    let is_shipped_rust = |path: &PathBuf| {
+        let relative = path.strip_prefix(&crates).unwrap().to_string_lossy();
+        relative.ends_with(".rs") && !relative.starts_with("tools/") && !relative.contains("/tests")
+    };
+    files_below(&crates)
+        .into_iter()
+        .filter(is_shipped_rust)
+        .map(|path| std::fs::read_to_string(path).unwrap())
+        .filter(|source| SIGNS_OF_REGISTRY.iter().any(|sign| source.contains(sign)))
+        .collect()
 }
 
 fn without_tests(source: &str) -> &str {
@@ -78,7 +82,6 @@ fn in_registry_user(source: &str) -> BTreeSet<String> {
             names.insert(format!("{prefix}{endpoint}"));
         }
     }
-    names.retain(|name| !NOT_METRICS.contains(&name.as_str()));
     names
 }
 
