@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::opt::{ClientSubnet, EdnsCode, EdnsOption};
-use hickory_proto::rr::{Name, RData, Record};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use proptest::prelude::*;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -461,6 +461,34 @@ fn answers_are_those_of_the_recordings() {
         replay(TRUNCATE, "dns_config { enable_truncate = true }", &[]),
         8
     );
+}
+
+/// Source: Consul's documentation of the setting. No recording asks for TXT or ANY with it off.
+#[test]
+fn turning_off_additional_node_metadata_affects_only_the_additional_section() {
+    let config = config("dns_config { enable_additional_node_meta_txt = false }");
+    let source = source(recorded_agent(&[("rack", "r1")]).view(), &config);
+    for (line, expected) in [
+        ("node1.node.consul. TXT", "answers [TXT], additional []"),
+        ("node1.node.consul. ANY", "answers [A, TXT], additional []"),
+        ("node1.node.consul. A", "answers [A], additional []"),
+        (
+            "consul.service.consul. SRV",
+            "answers [SRV], additional [A]",
+        ),
+    ] {
+        let (bytes, transport) = request(line);
+        let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
+        let message = Message::from_vec(&answer).unwrap();
+        let answers = record_types(&message.answers);
+        let additional = record_types(&message.additionals);
+        let found = format!("answers {answers:?}, additional {additional:?}");
+        assert_eq!(found, expected, "{line}");
+    }
+}
+
+fn record_types(section: &[Record]) -> Vec<RecordType> {
+    section.iter().map(Record::record_type).collect()
 }
 
 /// A state with every type of record.

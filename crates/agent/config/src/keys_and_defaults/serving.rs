@@ -54,8 +54,9 @@ settings! { DnsConfig "How DNS answers."
         : "Turns off the compression of names in DNS answers. Set it only for a client that cannot \
            read compressed answers.";
     node_meta_txt "dns_config.enable_additional_node_meta_txt" Bool "true" reload
-        : "Adds a node's `node_meta` to DNS answers as TXT records. Turn it off to make answers \
-           smaller. A TXT query for a node then returns no records either.";
+        : "Adds a node's `node_meta` as TXT records to the additional section of DNS answers. Turn \
+           it off to make answers smaller. TXT and ANY queries for a node return these records \
+           either way.";
     recursor_strategy "dns_config.recursor_strategy" Text "sequential" reload
         one_of("sequential, random")
         : "The order in which the agent tries the `recursors`. Use `\"random\"` to spread the \

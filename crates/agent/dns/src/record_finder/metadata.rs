@@ -9,11 +9,16 @@ use crate::wire::{Data, Name, Record};
 /// If a metadata key starts with this prefix, its TXT record contains only the value.
 const META_BARE_PREFIX: &str = "rfc1035-";
 
-/// Returns one TXT record for each metadata pair of a node, unless the configuration disables them.
-pub fn records(config: &RuntimeConfig, owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
+/// Returns a node's TXT records for the additional section, unless the configuration disables them.
+pub fn additional(config: &RuntimeConfig, owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
     if !config.dns.node_meta_txt {
         return Vec::new();
     }
+    records(owner, node, ttl_s)
+}
+
+/// Returns one TXT record for each metadata pair of a node.
+pub fn records(owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
     let pairs = node.meta.iter().flat_map(TextMap::iter);
     let texts = pairs.map(|(key, value)| Data::Txt(meta_text(key, value)));
     texts.map(|text| Record::new(owner, ttl_s, text)).collect()

@@ -685,7 +685,7 @@ impl Finder<'_> {
             _ => {
                 let name = self.node_name(&instance.node, self.domain)?;
                 let txt_records =
-                    metadata::records(&self.source.config, &name, &instance.node, ttl_s);
+                    metadata::additional(&self.source.config, &name, &instance.node, ttl_s);
                 (name, txt_records)
             }
         };
@@ -715,17 +715,16 @@ impl Finder<'_> {
 
     fn node_reply(&mut self, owner: &Name, node: &NodeRow, qtype: u16) -> Reply {
         let ttl_s = self.source.node_ttl_s();
-        let mut txt_records = metadata::records(&self.source.config, owner, node, ttl_s);
         let mut records = match qtype {
             TYPE_TXT => Vec::new(),
             _ => self.address_records(owner, [Host::of_node(node)], qtype, ttl_s, QUESTION_DEPTH),
         };
         if [TYPE_ANY, TYPE_TXT].contains(&qtype) {
-            records.append(&mut txt_records);
+            records.extend(metadata::records(owner, node, ttl_s));
         }
         let txt_is_additional = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
         let additional = if txt_is_additional {
-            txt_records
+            metadata::additional(&self.source.config, owner, node, ttl_s)
         } else {
             Vec::new()
         };
