@@ -42,8 +42,8 @@ settings! { DnsConfig "How DNS answers."
            region, or else all of them. Set `locality` on each agent to use this.";
     udp_answers_max "dns_config.udp_answer_limit" Count "3" reload
         : "The maximum number of records in a UDP answer, unless the client uses EDNS to accept \
-           more than 512 bytes. The agent treats values above 8 as 8. Do not use 0, which leaves \
-           such answers empty.";
+           more than 512 bytes. The agent treats values above 8 as 8. With 0, such answers are \
+           empty, and the agent warns about the setting.";
     a_records_max "dns_config.a_record_limit" Count "0" reload
         : "The maximum number of addresses in the answer to an A, AAAA or ANY query for a service. \
            With 0, there is no limit.";

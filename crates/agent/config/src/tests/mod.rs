@@ -156,6 +156,16 @@ fn a_value_that_the_agent_replaces_gets_a_warning() {
 }
 
 #[test]
+fn a_udp_answer_limit_of_zero_gets_a_warning() {
+    let zero = check("dns_config { udp_answer_limit = 0 }").unwrap();
+    let expected = "dns_config.udp_answer_limit is 0, so DNS clients without EDNS get empty \
+                    answers over UDP. Set it to a number from 1 to 8";
+    assert_eq!(zero.warnings, [expected]);
+    let one = check("dns_config { udp_answer_limit = 1 }").unwrap();
+    assert_eq!(one.warnings, Vec::<String>::new());
+}
+
+#[test]
 fn a_prefix_filter_rule_without_a_sign_gets_a_warning() {
     let loaded = check(r#"telemetry { prefix_filter = ["+a", "consul.raft", "-b"] }"#).unwrap();
     let expected = "telemetry.prefix_filter: the rule \"consul.raft\" is ignored. Start it with + \

@@ -1,4 +1,5 @@
-//! Warns of the settings that the agent replaces with the nearest value that it can use.
+//! Warns of the settings that the agent replaces with the nearest value that it can use, and of a
+//! limit that leaves DNS answers empty.
 
 use std::time::Duration;
 
@@ -15,6 +16,12 @@ pub(crate) fn warn(config: &RuntimeConfig, findings: &mut Findings) {
     if usize::try_from(answers).is_ok_and(|answers| answers > UDP_ANSWERS_MAX) {
         findings.warn(format!(
             "dns_config.udp_answer_limit is {answers}, but the agent uses {UDP_ANSWERS_MAX}"
+        ));
+    }
+    if answers == 0 {
+        findings.warn(format!(
+            "dns_config.udp_answer_limit is 0, so DNS clients without EDNS get empty answers over \
+             UDP. Set it to a number from 1 to {UDP_ANSWERS_MAX}"
         ));
     }
     let grpc = &config.grpc;
