@@ -166,6 +166,24 @@ fn a_udp_answer_limit_of_zero_gets_a_warning() {
 }
 
 #[test]
+fn a_list_of_hosts_makes_a_load_balancer_a_front_door() {
+    for (host, is_front_door) in [
+        (r#"host = ["a.org", "b.org"]"#, true),
+        (r#"host = ["a.org"]"#, true),
+        (r#"host = "a.org""#, false),
+        (r#"host = "a.org", host = "b.org""#, false),
+    ] {
+        let routes = format!(r#"routes = [{{ {host}, service = "web" }}]"#);
+        let block = format!(r#"load_balancer {{ listen = ":81" {routes} }}"#);
+        // The built-in load balancer would also be in `load_balancers`.
+        let hcl = format!("{block} ports {{ load_balancer = -1 }}");
+        let config = check(&hcl).unwrap().config;
+        assert_eq!(!config.front_doors.is_empty(), is_front_door, "{host}");
+        assert_eq!(config.load_balancers.is_empty(), is_front_door, "{host}");
+    }
+}
+
+#[test]
 fn a_prefix_filter_rule_without_a_sign_gets_a_warning() {
     let loaded = check(r#"telemetry { prefix_filter = ["+a", "consul.raft", "-b"] }"#).unwrap();
     let expected = "telemetry.prefix_filter: the rule \"consul.raft\" is ignored. Start it with + \

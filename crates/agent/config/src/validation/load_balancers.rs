@@ -125,9 +125,10 @@ pub(crate) fn to_json(block: &Value) -> Json {
     let with_blocks = block.to_json_with_blocks();
     // The block describes a front door (a balancer with routes) if it has a setting that only front
     // doors support. Look in both `plain` and `with_blocks`, because a repeated key has only its
-    // last value in the first, and a list of all its values in the second.
-    let is_front_door =
-        front_door::Settings::is_used_by(&plain) || front_door::Settings::is_used_by(&with_blocks);
+    // last value in the first, and a list of all its values in the second. Only the keys of
+    // `with_blocks` count, because a repeated `host` looks like a list of hosts there.
+    let is_front_door = front_door::Settings::is_used_by(&plain)
+        || front_door::Settings::has_advanced_key(&with_blocks);
     if is_front_door { with_blocks } else { plain }
 }
 

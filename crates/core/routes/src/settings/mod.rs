@@ -143,10 +143,16 @@ pub struct SplitBlock {
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if a `load_balancer` configuration block uses a setting that this crate must read
-    /// because `LoadBalancer::parse` cannot, such as `routes_from_tags` or `acme`. Empty values do
-    /// not count.
+    /// True if this crate must read a `load_balancer` configuration block because
+    /// `LoadBalancer::parse` cannot: it has an advanced key, or a route with a list of hosts.
     pub fn is_used_by(block: &Value) -> bool {
+        let routes = block.get("routes").and_then(Value::as_array);
+        Settings::has_advanced_key(block) || routes.into_iter().flatten().any(has_host_list)
+    }
+
+    /// True if a `load_balancer` configuration block has a key that `LoadBalancer::parse` cannot
+    /// read, such as `routes_from_tags` or `acme`. Empty values do not count.
+    pub fn has_advanced_key(block: &Value) -> bool {
         let has_advanced_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(is_advanced_route),
             // `routes` counts as an advanced setting if it is a single object instead of a list,
@@ -344,6 +350,11 @@ fn is_advanced_route(route: &Value) -> bool {
     route
         .as_object()
         .is_some_and(|route| !route.keys().all(is_plain_key))
+}
+
+/// True if a route's `host` is a list. `LoadBalancer::parse` accepts only a string there.
+fn has_host_list(route: &Value) -> bool {
+    route.get("host").is_some_and(Value::is_array)
 }
 
 /// True if `url` is `allowed` itself, or has a path below it that cannot climb back out.

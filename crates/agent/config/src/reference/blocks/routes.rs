@@ -10,9 +10,7 @@ pub const KEYS: &[BlockKey] = block_keys! {
            `load_balancer.routes.respond`.";
     "load_balancer.routes.host" "string or list of strings" "any host"
         : "Matches requests for one of these hosts, each of which may contain one `*`, as in \
-           `\"*.example.org\"`. A list is accepted only in a front door, for example with \
-           `load_balancer.listen_https` or with a route that has keys other than `host`, `path` \
-           and `service`. Otherwise, write one route for each host.";
+           `\"*.example.org\"`. A list makes the load balancer a front door.";
     "load_balancer.routes.host_regex" "string" "none"
         : "Matches requests whose host matches this regular expression.";
     "load_balancer.routes.path" "string" "any path"
