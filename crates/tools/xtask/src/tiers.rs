@@ -212,7 +212,10 @@ fn proper_place(path: &str) -> Option<&'static str> {
             "a module that `quickstart` tests",
         )
     } else if file.ends_with(".test.js") {
-        (folder == "ui/tests", "ui/tests")
+        (
+            ["ui/tests", "ui/tests/manual"].contains(&folder),
+            "ui/tests",
+        )
     } else if file.starts_with("test_") && file.ends_with(".py") {
         let suite = folder.strip_prefix("tests/programs/");
         (suite.is_some(), "a suite in tests/programs")
@@ -227,7 +230,8 @@ const OTHER_TASKS: [&str; 4] = ["check", "fix", "tidy", "verify"];
 /// How the scripts call this tool.
 const XTASK: &str = "target/debug/tribune-xtask";
 /// The checks that are not a task of their own, by the words of their commands.
-const OTHER_CHECKS: [&str; 16] = [
+const OTHER_CHECKS: [&str; 17] = [
+    ".ci/check-site",
     ".ci/lint-scripts",
     ".ci/other-systems macos-lints",
     ".ci/other-systems macos-link",
@@ -335,6 +339,7 @@ mod tests {
             ("sdk/go/api/api_test.go", true),
             ("sdk/go/apis/api_test.go", false),
             ("ui/tests/pages.test.js", true),
+            ("ui/tests/manual/site.test.js", true),
             ("ui/tests/more/pages.test.js", false),
             ("tests/programs/vault/test_vault.py", true),
             ("tests/programs/test_loose.py", false),

@@ -1,6 +1,6 @@
 //! The keys inside a `check` block, on its own or within a service.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "check.name" "string" "generated inside a service"

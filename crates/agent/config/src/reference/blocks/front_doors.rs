@@ -1,6 +1,6 @@
 //! The keys of a front door's listeners, certificates, tags and logs.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.listen_https" "string" "none"

@@ -1,6 +1,6 @@
 //! The blocks that only group other keys, such as `ports`.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "locality" "block" ""

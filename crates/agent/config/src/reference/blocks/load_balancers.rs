@@ -1,6 +1,6 @@
 //! The keys of a `load_balancer` block that every load balancer has.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.listen" "string" "none"

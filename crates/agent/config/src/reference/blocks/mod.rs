@@ -6,6 +6,7 @@
 mod checks;
 mod front_doors;
 mod groups;
+mod key;
 mod load_balancers;
 mod proxy_config;
 mod routes;
@@ -14,18 +15,7 @@ mod services;
 mod syncs;
 mod watches;
 
-/// A block, or a key inside one.
-pub struct BlockKey {
-    /// The full name of the key, such as `service.weights.passing`.
-    pub key: &'static str,
-    /// The type of the value, in words.
-    pub type_name: &'static str,
-    /// The default in Markdown: a value in backticks, or a phrase. Empty for a block that has only
-    /// the defaults of its keys.
-    pub default: &'static str,
-    /// One to three sentences of Markdown.
-    pub doc: &'static str,
-}
+pub use self::key::BlockKey;
 
 /// Returns the blocks that only group rows of `keys_and_defaults`.
 pub fn groups() -> &'static [BlockKey] {
@@ -49,12 +39,3 @@ pub fn inner_keys() -> impl Iterator<Item = &'static BlockKey> {
     .into_iter()
     .flatten()
 }
-
-/// Builds a slice of `BlockKey`s from lines of the form `"key" "type" "default" : "text";`.
-macro_rules! block_keys {
-    ($($key:literal $type_name:literal $default:literal : $doc:literal;)*) => {
-        &[$(BlockKey { key: $key, type_name: $type_name, default: $default, doc: $doc }),*]
-    };
-}
-
-use block_keys;

@@ -1,6 +1,6 @@
 //! The keys that Tribune reads from the free-form `config` map of a proxy and of an upstream.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const PROXY_KEYS: &[BlockKey] = block_keys! {
     "service.proxy.config" "map" "none"

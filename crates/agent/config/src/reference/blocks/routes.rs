@@ -1,6 +1,6 @@
 //! The keys of a front door's routes and middlewares.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes" "list of blocks" "none"

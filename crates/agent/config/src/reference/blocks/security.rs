@@ -1,6 +1,6 @@
 //! The keys inside `audit.sink` and `connect.ca_config`.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "audit.sink.path" "string" "`audit/audit.json` in `data_dir`"

@@ -1,6 +1,6 @@
 //! The keys inside a `service` block.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "service.name" "string" "required"

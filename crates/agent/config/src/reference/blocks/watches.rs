@@ -1,6 +1,6 @@
 //! The keys inside a `watches` block.
 
-use super::{BlockKey, block_keys};
+use super::key::{BlockKey, block_keys};
 
 pub const KEYS: &[BlockKey] = block_keys! {
     "watches.type" "string" "required"
