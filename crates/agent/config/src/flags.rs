@@ -193,7 +193,8 @@ const OTHER_FLAGS: [Flag; 6] = [
     Flag {
         name: "accept-missing",
         is_bool: false,
-        doc: "start once without this file of the data directory; may be repeated",
+        doc: "file in the data directory whose loss should not prevent this start, as named in the \
+              startup error; may be repeated",
     },
 ];
 

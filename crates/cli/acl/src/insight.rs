@@ -64,8 +64,9 @@ do. Use it to replace a policy that grants too much.
 
     $ {program} acl suggest -accessor-id=\"$ACCESSOR_ID\" > app.hcl
 
-If you leave out -accessor-id, the command takes the accessor ID from -token.
-Your own token must then come from -token-file or the environment.
+You can also pass the accessor ID of the token to examine as -token, instead
+of -accessor-id. In that case, -token does not authenticate you, so supply
+your own secret with -token-file or in the environment.
 ",
     flags: &[ACCESSOR, FORMAT_FLAG],
     run: Run::Flags(suggest),

@@ -20,8 +20,9 @@ First stop the server and look at its data. This changes nothing:
 
     $ {program} recover -data-dir=/var/lib/tribune
 
-Then add -lead, so that this server becomes the leader when it starts. Start
-the other servers with empty data directories, and they join it again.
+To recover, run the command again with -lead, so that this server becomes the
+leader when it starts. Then start the other servers with empty data
+directories, so that they can rejoin the cluster.
 
     $ {program} recover -data-dir=/var/lib/tribune -lead
 ",

@@ -26,8 +26,11 @@ pub(super) const WAIT: Flag = Flag::bool(
     "wait",
     "Wait until every node has applied the keys or reported an error.",
 );
-pub(super) const TIMEOUT: Flag =
-    Flag::text("timeout", "How long to wait for the nodes; 2m by default.");
+pub(super) const TIMEOUT: Flag = Flag::text(
+    "timeout",
+    "How long -wait waits for the nodes that sync these keys to files or programs to apply them; \
+     2m by default.",
+);
 
 pub const COMMAND: Command = Command {
     name: "kv applied",

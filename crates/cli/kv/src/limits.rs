@@ -26,14 +26,15 @@ exceeds a new limit is deleted.
     $ {program} kv limits -history=0 secrets/
     $ {program} kv limits -history=100 -age=8760h app/
 
-With -all, you set the limits for all other keys, and -bytes limits the size
-of the whole history.
+With -all, you set the limits for keys whose prefix has no limits of its own.
+In that case, -bytes limits the size of the whole history.
 
     $ {program} kv limits -age=720h -all
 
-Setting limits with neither a prefix nor -all is deprecated, because an empty
-shell variable would look the same. The command then warns and acts as with
--all, but fails if the new limits would delete any existing version.
+Always give a prefix or -all when you set limits, so that an empty shell
+variable cannot change the limits of all keys by accident. Leaving out both is
+deprecated: the command warns and assumes -all, but refuses limits that would
+delete any existing version.
 ",
     flags: &[
         Flag::text("age", "How long a change is kept, such as 720h."),

@@ -37,7 +37,8 @@ down, the proxy keeps serving until its certificate expires.
     flags: &[
         Flag::text(
             "c",
-            "Run in place of Envoy, using this bootstrap file from the `connect envoy` command.",
+            "An Envoy bootstrap file that names the agent and the proxy to run. Nomad passes this \
+             flag when you use the built-in proxy instead of Envoy.",
         ),
         Flag::list(
             "cert-file",

@@ -136,8 +136,9 @@ pub const NETWORK: &[Row] = keys! {
     "ports.server" Int "8300" flag("server-port") used
         help("port on which a server accepts connections from other agents")
         : "The TCP port on which a server accepts connections from other agents. Every agent in \
-           the datacenter must be able to reach it. A client agent opens this port only if it has \
-           `keeper` set.";
+           the datacenter must be able to reach it. A client agent opens this port only if \
+           `keeper` is set, which makes it answer other agents' service lookups while no server is \
+           reachable.";
     "ports.serf_lan" Int "8301" flag("serf-lan-port") used
         help("port for gossip within the datacenter, or -1 to turn it off")
         : "The port for gossip within the datacenter, over UDP and TCP. All agents must be able to \
@@ -211,7 +212,8 @@ settings! { JoinConfig "The agents to join, and gossip."
     "advertise_reconnect_timeout" Duration "0s"
         : "Each agent applies its own `reconnect_timeout` to all failed nodes.";
     "server_rejoin_age_max" Duration "168h" idle("the cluster refuses servers that it removed")
-        : "The cluster refuses servers that it has removed, whatever their age.";
+        : "The cluster refuses any server that it has removed, no matter how long that server was \
+           offline.";
     allowed_networks "serf_lan_allowed_cidrs" Cidrs "" flag("serf-lan-allowed-cidrs") guards
         help("network whose agents may take part in gossip; may be repeated")
         : "The networks whose agents may take part in this datacenter's gossip, such as \
@@ -227,10 +229,11 @@ settings! { JoinConfig "The agents to join, and gossip."
            have no label, so set it to `\"\"` in a cluster that was migrated from Consul.";
     serves_consul_agents "serve_consul_agents" Bool "false"
         : "Lets Consul's client agents join this cluster and use its servers during a \
-           [migration](../user/migration/README.md). On a client agent, it only sets \
-           `gossip_label` to `\"\"`, as Consul's agents require. On servers, also set \
-           `tls.internal_rpc.verify_incoming`, or anyone who can reach the server port can send \
-           requests without the gossip key.";
+           [migration](../user/migration/README.md); on a client agent, it only sets \
+           `gossip_label` to `\"\"`, because Consul's agents have no label. Unlike Consul's, \
+           Tribune's servers normally require callers on the server port to prove that they know \
+           the gossip key, which Consul's agents cannot do. This setting admits callers without \
+           that proof, so protect the port with `tls.internal_rpc.verify_incoming`.";
     starts_in_standby "start_in_standby" Bool "false"
         : "Makes a new, empty cluster refuse writes until a \
            [migration](../user/migration/README.md) from Consul switches over to it. It applies \

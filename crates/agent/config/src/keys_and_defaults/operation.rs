@@ -49,7 +49,8 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
         : "Tribune uses fixed values instead.";
     "raft_protocol" Int "3" flag("raft-protocol")
         help("version of the Raft protocol; only 3 is accepted")
-        : "Only version 3 exists, and any other value is an error.";
+        : "The Raft protocol version cannot be changed: 3 is accepted, and any other value is an \
+           error.";
     leave_on_terminate "leave_on_terminate" Bool ""
         : "Makes the agent leave the cluster when it receives SIGTERM, which removes its services \
            from the catalog. Turn it off on a client agent that should stay a member across \

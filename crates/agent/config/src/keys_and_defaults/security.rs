@@ -88,8 +88,8 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
            find instances. Create it with `-templated-policy=builtin/dns`.";
     "acl.tokens.managed_service_provider" Objects "" : "Only in Consul Enterprise.";
     "acl.msp_disable_bootstrap" Bool "false" refused(NO_MANAGED_SERVICE_PROVIDER)
-        : "Only Consul Enterprise has this setting, and ignoring it would let anyone bootstrap \
-           access control. Set `acl.tokens.initial_management` instead.";
+        : "Only Consul Enterprise can turn off ACL bootstrapping, and ignoring that request would \
+           let anyone bootstrap access control. Set `acl.tokens.initial_management` instead.";
 
     "tls.defaults.ca_file" Text "" used reload guards
         : "A PEM file with the CA certificates that the agent trusts when it verifies servers and \
@@ -182,9 +182,10 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "tls.grpc.tls_ecdh_curves" Text "" used reload guards
         : "The key exchange groups to allow for gRPC, separated by commas.";
     "tls.grpc.verify_incoming" Bool "" used reload guards
-        : "Requires gRPC clients to present a certificate from the trusted CA. If you set neither \
-           this key nor the address or port for gRPC over TLS, the requirement of \
-           `tls.https.verify_incoming` applies too.";
+        : "Requires gRPC clients to present a certificate from the trusted CA. Because a server \
+           may open the gRPC TLS port by default, `tls.https.verify_incoming` also turns this on. \
+           To keep the two separate, set this key, `ports.grpc_tls` or `addresses.grpc_tls` \
+           yourself.";
     "tls.grpc.use_auto_cert" Bool "false" used reload guards
         : "Serves gRPC over TLS with the certificate from `auto_encrypt.tls`, if no certificate \
            file is configured.";

@@ -199,8 +199,9 @@ settings! { FlapConfig "How checks that keep changing are held."
         : "The penalty score above which a check counts as flapping, so that its reported status \
            cannot improve.";
     reuse_threshold "flap.reuse_threshold" Count "1000"
-        : "The penalty score at which a flapping check reports its real status again. It must be \
-           below `flap.suppress_threshold`.";
+        : "The penalty score at which a check stops counting as flapping, so that its reported \
+           status can improve again. The score rises by `flap.penalty` with each change of status, \
+           and halves every `flap.half_life`. This value must be below `flap.suppress_threshold`.";
 }
 
 settings! { UiConfig "The UI."

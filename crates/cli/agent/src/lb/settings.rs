@@ -41,7 +41,8 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::list(
         "allowed-auth-url",
-        "A server that tags may use for forward authentication; may be repeated.",
+        "The URL of an authentication server that services may name in their Traefik tags for \
+         forward authentication; may be repeated.",
     ),
     Flag::list(
         "allowed-host",
@@ -50,7 +51,8 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::list(
         "allowed-user-file",
-        "A file of users that tags may use for basic authentication; may be repeated.",
+        "An htpasswd file that services may name in their tags for basic authentication; may be \
+         repeated.",
     ),
     Flag::text(
         "cert-file",

@@ -63,7 +63,7 @@ Changes settings of autopilot. Settings that you omit are left unchanged.
         Flag::count(
             "min-quorum",
             "The minimum number of running voters to keep. A new cluster starts with 0, which \
-             stands for 3 or bootstrap_expect.",
+             means 3 or bootstrap_expect, whichever is larger.",
         ),
         Flag::text(
             "server-stabilization-time",

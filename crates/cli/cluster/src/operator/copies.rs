@@ -25,15 +25,17 @@ promotion, a datacenter's replica may have tokens, configuration entries or
 keys that differ from its source. The replica keeps them until you decide
 which side is right.
 
-Without -keep, the command lists the conflicts of all datacenters, and exits
-with 2 if there are any. It also lists tokens whose revocation is pending,
-which need no decision.
+Without -keep, the command lists the conflicts between each datacenter's
+replica and its source, and exits with 2 if there are any. It also lists
+tokens that a secondary datacenter has revoked and the primary has yet to
+delete. You do not need to resolve those.
 
     $ {program} operator copies
 
-With -keep, the command resolves the conflicts of one datacenter: all of them,
-or those that you name. If it asks you for names and you mean all conflicts,
-pass `'*'`.
+To resolve the conflicts of one datacenter, use -keep=copy to keep the
+replica's version, or -keep=source to keep the source's. This applies to all
+conflicts, unless you name some as arguments. If another datacenter may have
+newer versions, -keep=copy requires those names, or `'*'` for all conflicts.
 
     $ {program} operator copies -datacenter=west -keep=copy
     $ {program} operator copies -datacenter=west -keep=source key/app/color
@@ -62,8 +64,9 @@ the primary is lost. The other datacenters follow automatically.
     $ {program} operator promote -dry-run west
     $ {program} operator promote west
 
-The command refuses a datacenter that lags behind another one, or that has
-only some of the tokens.
+The command refuses to promote a datacenter that is behind another one in
+replication. It also refuses one that lacks tokens because
+acl.enable_token_replication is off.
 ",
     flags: &[
         Flag::bool(

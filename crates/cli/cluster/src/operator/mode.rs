@@ -26,7 +26,7 @@ refuses -set=serving if Consul may have newer data.
         Flag::text(
             "set",
             "The new mode: serving, standby (no writes), or withdrawn (no writes, and Consul's \
-             agents drop the servers).",
+             agents stop using Tribune's servers).",
         ),
         Flag::list(
             "stopped",

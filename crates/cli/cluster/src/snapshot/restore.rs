@@ -29,9 +29,10 @@ Consul has saved. Use -dry-run first to see what would change.
     $ {program} snapshot restore -prefix=app/ backup.snap
 
 A server saves the current data before the restore, and a damaged file changes
-nothing. The tokens that you and the agents need keep working. If the snapshot
-comes from another datacenter that is running, the command warns you, and asks
-for confirmation on a terminal.
+nothing. The restore keeps your own ACL token and those that the agents use,
+even if the snapshot lacks them. If the snapshot comes from another datacenter
+that is running, the command warns you, and asks for confirmation on a
+terminal.
 ",
     flags: &[
         Flag::bool(

@@ -47,9 +47,10 @@ Hidden files and keys that are held as locks are skipped.
     $ {program} kv push -wait app/ ./app
 
 For a staged rollout, use -to or -percent, so that some nodes get the new
-values first. Each stage waits for those nodes to report success and pass
-their health checks. A failure rolls the push back. The keys themselves are
-written in the last stage.
+values first. The rollout delivers the values to those nodes separately, while
+the key/value store keeps the old ones until the last stage. Each stage waits
+for its nodes to report success and pass their health checks. A failure rolls
+the push back.
 
     $ {program} kv push -percent=10,50,100 -wait app/ ./app
 

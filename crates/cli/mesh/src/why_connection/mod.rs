@@ -33,8 +33,9 @@ stops at the first step that fails, and exits with 2.
 
     $ {program} why connection web db
 
-If the source has no sidecar, the command treats it as a load balancer whose
-mesh_service is the source.
+If the calling service, SOURCE, has no sidecar, the first step fails, but the
+command still checks the rest. It then shows whether a load balancer could
+make the call, since one with mesh_service set to SOURCE needs no sidecar.
 ",
     flags: &[FORMAT_FLAG],
     run: Run::Flags(run),

@@ -49,10 +49,10 @@ Consul. There are three steps:
 
 1. Run the command with -prepare. It lists the data that Consul cannot store,
    and writes a configuration file for Consul's servers.
-2. Start Consul's servers with that file. It makes them start empty and
-   outside the gossip pool.
-3. Run the command without -prepare, and with one of those servers as
-   -http-addr. Writes fail for a short time during this step.
+2. Start Consul's servers with the configuration file from step 1. They start
+   without data, and do not join the other agents yet.
+3. Run the command without -prepare, and set -http-addr to one of Consul's
+   servers. Writes fail for a short time during this step.
 
 If the command is interrupted, run it again to continue, or add -undo.
 
@@ -69,14 +69,16 @@ If the command is interrupted, run it again to continue, or add -undo.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Continue even if this machine cannot reach the new gossip port. With -undo: continue \
-             even if Consul may have accepted writes, which are then lost.",
+            "Continue even if this machine cannot reach Consul's servers on the gossip port that \
+             -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
+             accepted writes, which are then lost.",
         ),
         Flag::text(
             "gossip-port",
-            "With -prepare: a new, permanent gossip port for Consul's servers. It must not appear \
-             in any agent's retry_join. The default is the next port, from 8311 on, that no agent \
-             has used.",
+            "With -prepare: a new, permanent gossip port for Consul's servers. Add it to the \
+             agents' retry_join only after the rollback, or they would join these servers while \
+             they are still empty. The default is 8311, or the next higher port if an agent has \
+             already used that one.",
         ),
         Flag::bool(
             "prepare",

@@ -81,8 +81,8 @@ If the command is interrupted, run it again to continue, or add -undo.
         target::FLAG,
         Flag::bool(
             "trust-snapshot",
-            "Continue with the saved snapshot. Use this only if no Consul server has run since the \
-             interruption.",
+            "Resume an interrupted move with the snapshot of Consul's data that it had already \
+             saved. Use this only if no Consul server has run since the move was interrupted.",
         ),
         Flag::bool(
             "undo",

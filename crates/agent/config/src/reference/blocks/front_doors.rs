@@ -9,8 +9,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.redirect_to_https" "boolean" "`false`"
         : "Redirects all requests on `listen` to HTTPS, except ACME challenges.";
     "load_balancer.public_https_port" "integer" "the port of the first HTTPS listener"
-        : "The port that redirects to HTTPS point to. Set it if clients reach the load balancer \
-           through a forwarded port.";
+        : "The port to put in the URL when the load balancer redirects a client to HTTPS. Set it \
+           if clients reach the load balancer through a forwarded port.";
     "load_balancer.listeners" "list of blocks" "none"
         : "Additional addresses to listen on, for example for TCP routes or an internal port.";
     "load_balancer.listeners.name" "string" "required"
@@ -33,9 +33,10 @@ pub const KEYS: &[BlockKey] = block_keys! {
            `listen` serve TLS.";
     "load_balancer.key_file" "string" "none" : "A PEM file with the private key for `cert_file`.";
     "load_balancer.certificates" "list of blocks" "none"
-        : "Several certificates, of which the load balancer chooses one by the name that the \
-           client asks for. Changed files apply without a reload. If no other listener can serve \
-           TLS, `listen` does.";
+        : "A list of certificates, from which the load balancer picks the one for the host name \
+           that the client asks for. Changed files apply without a reload. Setting this key makes \
+           `listen` serve TLS, unless you have `listen_https`, or a TLS or TCP listener in \
+           `load_balancer.listeners`.";
     "load_balancer.certificates.cert_file" "string" "required"
         : "A PEM file with the certificate and its chain.";
     "load_balancer.certificates.key_file" "string" "required"
@@ -99,9 +100,10 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The rule for a Traefik router whose tags give none. In the rule, `{{ normalize .Name \
            }}` stands for the name of the service.";
     "load_balancer.traefik_shared_from" "list of strings" "none"
-        : "The services whose Traefik definitions other services may refer to in their own tags, \
-           or `[\"*\"]` for all. This covers both `middlewares` and `services` definitions. If the \
-           list is empty, every middleware can be referred to, but no `services` definition can.";
+        : "The services that share what their Traefik tags define, so that other services can use \
+           it in their own tags, or `[\"*\"]` for all. This covers middlewares and backends, which \
+           Traefik calls services. If the list is empty, all middlewares are shared, as in \
+           Traefik, but no backends are.";
     "load_balancer.access_log" "block" ""
         : "Logs one line for each request or TCP connection. Without the block, nothing is \
            logged.";

@@ -91,8 +91,8 @@ pub const PROXY_KEYS: &[BlockKey] = block_keys! {
            Only the built-in proxy applies it, in the same way as \
            `load_balancer.instance_idle_timeout`.";
     "service.proxy.config.dead_peer_timeout_ms" "integer" "`60000`"
-        : "How many milliseconds the other end of a connection may acknowledge nothing before it \
-           counts as dead. Only the built-in proxy applies it, in the same way as \
+        : "How many milliseconds to wait for a TCP acknowledgement before treating the other end \
+           of a connection as dead. Only the built-in proxy applies it, in the same way as \
            `load_balancer.dead_peer_timeout`.";
     "service.proxy.config.send_timeout_ms" "integer" "`0`"
         : "How many milliseconds a client may read nothing before it is disconnected, or 0 for no \

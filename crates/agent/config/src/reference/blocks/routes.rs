@@ -10,7 +10,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
            `load_balancer.routes.respond`.";
     "load_balancer.routes.host" "string or list of strings" "any host"
         : "Matches requests for one of these hosts, each of which may contain one `*`, as in \
-           `\"*.example.org\"`. A list makes the load balancer a front door.";
+           `\"*.example.org\"`. A list makes the load balancer a \
+           [front door](../user/front-door/README.md), which is a reverse proxy for many services.";
     "load_balancer.routes.host_regex" "string" "none"
         : "Matches requests whose host matches this regular expression.";
     "load_balancer.routes.path" "string" "any path"
