@@ -703,7 +703,9 @@ components:
           description: The id of an instance whose health this check mirrors.
         AliasNode:
           type: string
-          description: The node of that instance, or a node whose health this check mirrors.
+          description: >-
+            The node on which `AliasService` runs. Without `AliasService`, the node whose health
+            this check mirrors.
         TTL:
           type: string
           description: The time within which the application must report its status, such as `30s`.

@@ -67,17 +67,21 @@ paths:
         - name: applied
           in: query
           description: >-
-            Reports which nodes have applied this index. Without a value, asks for the newest
-            values.
+            Instead of the keys, lists the nodes that turn them into files or environment
+            variables, and whether each is up to date as of this index. A bare `?applied` compares
+            with the newest version of the keys.
           schema: {type: string}
         - name: written
           in: query
           description: >-
-            With `applied`, the number of keys that you wrote, to detect that they were replaced.
+            With `applied=INDEX`, the number of keys that you wrote at that index. If fewer keys
+            still have your values, a node at a later index is reported as `failed`.
           schema: {type: integer, minimum: 0}
         - name: push
           in: query
-          description: With `applied`, asks for the values of the rollout with this id.
+          description: >-
+            With `applied`, the ID of a staged rollout. A node then counts as up to date if it
+            uses that rollout's values.
           schema: {type: integer, minimum: 0}
         - name: failed
           in: query

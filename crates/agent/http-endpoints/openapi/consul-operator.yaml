@@ -488,8 +488,9 @@ paths:
         - name: above
           in: query
           description: >-
-            For a migration: declares the archive complete up to this index. Later writes get higher
-            ones.
+            Gives all writes after the restore an index above this one, so that indexes do not go
+            backwards in a migration. By setting it, you declare that the snapshot lacks no write
+            that its original cluster made up to this index.
           schema: {type: integer, minimum: 0}
         - $ref: '#/components/parameters/dc'
       requestBody:

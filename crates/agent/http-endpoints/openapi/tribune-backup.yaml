@@ -125,7 +125,8 @@ paths:
         So that nobody is locked out, the restore keeps the token of the request and the tokens
         that agents use. Before it drops a token, it asks all agents which tokens they use, and
         waits up to five seconds. Send the backup to `PUT /v1/dry-run/snapshot?only=acl` first, to
-        see what would change and which agents are silent.
+        see what would change and which agents do not answer. The restore may remove a token that
+        such an agent needs.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.
@@ -301,17 +302,20 @@ paths:
       operationId: setClusterMode
       summary: Change the cluster's mode
       description: |
-        Puts the cluster into standby, withdraws it, or makes it serve again. In `standby` and
-        `withdrawn`, the cluster refuses all writes except restores, and no session expires. The
-        mode survives restarts, and a restore does not change it. Sending the same request again
-        changes nothing.
+        Sets the cluster's mode to `serving` (normal operation), `standby` or `withdrawn`. In
+        `standby` and `withdrawn`, the cluster refuses all writes except restores, and no session
+        expires. In `withdrawn`, it also hides its servers from Consul's agents. The mode survives
+        restarts, and a restore does not change it. Sending the same request again changes
+        nothing.
 
         **This endpoint does not check whether Consul has newer data, which is lost once Tribune
         serves.** Prefer `tribune operator mode -set=serving`, which does check.
       parameters:
         - name: force
           in: query
-          description: Lets a cluster serve although it has not received any data yet.
+          description: >-
+            Allows the mode `serving` although no data has been migrated or restored into the
+            cluster yet.
           schema:
             type: boolean
         - $ref: '#/components/parameters/dc'
@@ -458,7 +462,8 @@ components:
         IsInStandby:
           type: boolean
           description: >-
-            True if the cluster is in standby, and so still refuses writes after the restore.
+            True if the cluster is in the mode `standby`, and so still refuses writes after the
+            restore. `tribune operator mode -set=serving` ends that mode.
     RestoreOmission:
       type: object
       description: Objects of one kind that are in the backup, but are not restored.
@@ -501,8 +506,8 @@ components:
           items:
             type: string
           description: >-
-            The tokens that stay valid although the restore removes their auth method. Replace
-            and delete them.
+            The tokens that stay valid although the restore removes their auth method. Give their
+            holders new tokens, and then delete these.
         UnreportedAgents:
           type: array
           items:
@@ -518,8 +523,9 @@ components:
         CopiedFrom:
           type: string
           description: >-
-            The primary datacenter, if you restore into a secondary. `Removed` leaves out
-            the tokens that replication will bring back.
+            If you restore into a secondary, the primary datacenter from which it replicates
+            tokens. Tokens that replication will bring back from there are not listed in
+            `Removed`.
     RestoreSilentAgent:
       type: object
       description: An agent that did not say which tokens it uses.
@@ -531,8 +537,8 @@ components:
         HasEarlierReport:
           type: boolean
           description: >-
-            True if the leader has an earlier list of the agent's tokens. The restore then
-            normally keeps those tokens.
+            True if the agent told the leader on an earlier occasion which tokens it uses. The
+            restore then normally keeps those tokens, so that the agent is not locked out.
     RestoreSafetyBackup:
       type: object
       description: The backup that a server saved before a restore.
@@ -546,7 +552,9 @@ components:
           description: The path of the file.
     ClusterModeReport:
       type: object
-      description: The mode of a cluster, and the agents in its gossip pool.
+      description: >-
+        The mode of a cluster (`serving`, `standby` or `withdrawn`), and the agents in its gossip
+        pool.
       required:
         - Mode
         - Index
@@ -569,7 +577,8 @@ components:
         AcceptsWrites:
           type: boolean
           description: >-
-            True if the mode is `serving` and Consul's servers cannot elect a leader.
+            True if the mode is `serving`, unless the gossip pool still has enough Consul servers
+            to elect a leader of their own, as it can during a migration.
         HasLeader:
           type: boolean
           description: >-
@@ -617,7 +626,9 @@ components:
           description: True if the server responds to gossip.
         Offered:
           type: boolean
-          description: True if Consul's agents treat the node as a server.
+          description: >-
+            True if this server advertises itself to Consul's client agents as one of their
+            servers. In the mode `withdrawn`, for example, it does not.
         ServesConsulAgents:
           type: boolean
           description: The server's setting `serve_consul_agents`.
@@ -646,7 +657,8 @@ components:
           type: string
           enum: [serving, standby, withdrawn]
           description: >-
-            The new mode. A withdrawn cluster ignores `standby` and stays withdrawn.
+            The new mode. `standby` refuses all writes except restores, and `withdrawn` also hides
+            the servers from Consul's agents. A change from `withdrawn` to `standby` is ignored.
         Stopped:
           type: array
           items:

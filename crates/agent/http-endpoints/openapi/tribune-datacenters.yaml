@@ -7,8 +7,8 @@ paths:
       summary: Read the state of all datacenters
       description: |
         Returns the servers, the primary and the replication lag of each datacenter. `tribune
-        operator datacenters` prints the same information. A source that has gone silent shows as
-        lag after about seven seconds.
+        operator datacenters` prints the same information. If a datacenter stops answering, those
+        that replicate from it report lag after about seven seconds.
 
         A replicated prefix is shown only to a token that has `operator:read` or may read its
         keys. If two separate clusters use one datacenter name, `Error` names the servers of each.
@@ -50,8 +50,9 @@ paths:
         `primary_datacenter`, your token and replication. `tribune why datacenter` prints the
         results.
 
-        A server that cannot be reached cannot test its way back, so send the request in that
-        datacenter too.
+        If a server of the other datacenter is unreachable, the connection from it to this
+        datacenter is not tested. To test that direction, send the request to an agent in the
+        other datacenter.
       parameters:
         - name: name
           in: path
@@ -95,7 +96,8 @@ paths:
         remove them from `retry_join_wan`, and wait until none counts as alive. A server that is
         down during the removal learns of it when it returns.
 
-        Until you remove a stopped datacenter, the mesh retires no old root certificate.
+        Until you remove a stopped datacenter, the mesh keeps trusting all old root certificates,
+        because that datacenter might still use them.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.
@@ -112,8 +114,8 @@ paths:
           description: The datacenter was removed.
         '400':
           description: >-
-            The removal was refused, for example because the datacenter has a running server
-            or owns your tokens.
+            The removal was refused, for example because the datacenter has a running server, or
+            is the primary while access control is on.
           content:
             text/plain:
               schema:
@@ -206,11 +208,13 @@ paths:
 
         - `copy` writes this datacenter's versions, including deletions, to the source, which
           passes them to the other replicas. The token must work in all datacenters. The request
-          is refused while this datacenter does not follow the source, or if a configuration entry
-          would break the source.
-        - `source` drops this datacenter's versions. **Revoked tokens that the source still has
-          work here again**, unless their revocation is pending. The request is refused if it
-          would drop a policy or role that a local token still has. Repeat it for each datacenter.
+          is refused while this datacenter is not currently replicating from the source, or if one
+          of its configuration entries would break the source's configuration.
+        - `source` replaces this datacenter's differing objects with the source's versions. **A
+          token that was revoked here becomes valid again if the source still has it**, unless a
+          logout or the deletion of its auth method revoked it. The request is refused if it would
+          drop a policy or role that a local token still has. Each datacenter with differences
+          needs its own request.
 
         The token also needs permission to write the objects that differ.
 
@@ -276,9 +280,10 @@ paths:
         - lags behind another datacenter, or has not finished its first replication
         - has data that differs from its source
         - lacks `acl.enable_token_replication`
-        - has access control or the mesh turned off while the others use it
+        - has access control or the mesh turned off, although other datacenters have it turned on
 
-        It is also refused while any datacenter runs a version that is too old for promotions.
+        A promotion is refused while any datacenter runs a version of Tribune that is too old to
+        support promotions.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.
@@ -292,8 +297,9 @@ paths:
         - name: force
           in: query
           description: >-
-            Promotes the datacenter despite the obstacles. The other datacenters then keep
-            whatever the new primary lacks, and list it as differences.
+            Promotes the datacenter despite the obstacles. The other datacenters then keep the
+            replicated objects that the new primary lacks, and `tribune operator copies` lists
+            them.
           schema:
             type: boolean
         - $ref: '#/components/parameters/dc'
@@ -347,8 +353,9 @@ paths:
         - name: force
           in: query
           description: >-
-            Promotes the datacenter despite the obstacles. The other datacenters then keep
-            whatever the new primary lacks, and list it as differences.
+            Promotes the datacenter despite the obstacles. The other datacenters then keep the
+            replicated objects that the new primary lacks, and `tribune operator copies` lists
+            them.
           schema:
             type: boolean
         - $ref: '#/components/parameters/dc'
@@ -426,8 +433,9 @@ components:
         Primary:
           type: string
           description: >-
-            The primary datacenter. It is set if access control is enabled. With only the
-            mesh enabled, it is set after a promotion, or if the datacenters disagree.
+            The primary datacenter. Always set if access control is enabled. Otherwise it is set
+            only if the mesh is enabled, and either a secondary has been promoted to primary or
+            the datacenters disagree about which is the primary.
         Replication:
           type: array
           items:
@@ -553,9 +561,10 @@ components:
           items:
             type: string
           description: >-
-            The objects to resolve, each as `NAME` or `KIND/NAME`, such as `key/app/color`
-            or `policy/web`. An empty list selects all. Name a token together with its differing
-            policies and roles.
+            The objects to make equal in the replica and its source, each as `NAME` or
+            `KIND/NAME`, such as `key/app/color` or `policy/web`. An empty list selects all. If
+            you name a token, also name those of its policies and roles that differ between the
+            two.
       additionalProperties: false
     PrimaryPromotion:
       type: object

@@ -127,10 +127,10 @@ components:
         Name:
           type: string
           description: >-
-            The key, the ID of an instance, check or root, a node's name in lower case,
-            or `KIND/NAME` for a configuration entry. In a key that is not UTF-8, an invalid
-            byte appears in the form `%FF`, and `%` as `%25`. A topic cannot contain such
-            a byte.
+            What changed: a KV key, the ID of a service instance, check or CA root, a node's name
+            in lower case, or `KIND/NAME` for a configuration entry. In a key that is not UTF-8,
+            an invalid byte appears in the form `%FF`, and `%` as `%25`. The topics that you
+            subscribe to must be valid UTF-8.
         Service:
           type: string
           description: The service of an instance or a check.
@@ -184,8 +184,9 @@ components:
           type: integer
           minimum: 0
           description: >-
-            The time since the server last heard from the leader, in milliseconds. A client
-            agent may need eight seconds to notice a silent server.
+            The time since the server last heard from the leader, in milliseconds. If you read
+            through a client agent, the value can be too low for up to eight seconds after its
+            server stops answering.
     FeedError:
       type: object
       description: The data of an `error` event.

@@ -11,8 +11,8 @@ paths:
 
         An undo never changes a key that a session has locked. The undo of a prefix skips such
         keys and lists them in `Held`. The undo of a single locked key fails. The undo of a prefix
-        also skips keys that were locked at the earlier index, and keys whose history is turned
-        off.
+        also skips keys whose history is turned off, and keys that were locked at the index that
+        you return to, so that it does not recreate the lock key of an ended session.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.
@@ -29,7 +29,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With `false`, a path that ends with a slash is a single key.
+            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
+            a single key.
           schema:
             type: boolean
         - name: index
@@ -109,7 +110,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With `false`, a path that ends with a slash is a single key.
+            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
+            a single key.
           schema:
             type: boolean
         - name: index
@@ -203,7 +205,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With `false`, a path that ends with a slash is a single key.
+            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
+            a single key.
           schema:
             type: boolean
         - $ref: '#/components/parameters/dc'
@@ -341,7 +344,7 @@ paths:
       summary: Remove the limits of a prefix
       description: |
         Removes the limits that are set for this exact prefix. Its keys then follow the limits of
-        the longest prefix that contains it.
+        the nearest parent prefix that has limits, such as `app/` for `app/web/`.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.

@@ -377,24 +377,25 @@ paths:
         - name: index
           in: query
           description: >-
-            Waits until the stored keys have changed after this index, or until `steps`
-            or `cluster` ends the wait.
+            Blocks until the stored keys have changed after this index. `steps` and `cluster` add
+            other events to wait for.
           schema:
             type: integer
             minimum: 0
         - name: steps
           in: query
           description: >-
-            With `index`, also ends the wait when a rollout reaches this node or ends. Send
-            the last `StepsIndex`.
+            The `StepsIndex` of the previous response. With `index`, the query then also returns
+            when a staged rollout gives this node new values, or is over.
           schema:
             type: integer
             minimum: 0
         - name: cluster
           in: query
           description: >-
-            With `index`, also ends the wait if the agent may now belong to another cluster.
-            Send the last `Origin.Cluster`.
+            The `Origin.Cluster` of the previous response. With `index`, the query then also
+            returns if the agent seems to have switched to a different cluster, where your index
+            means nothing.
           schema:
             type: string
         - $ref: '#/components/parameters/wait'
@@ -625,8 +626,9 @@ components:
           type: integer
           minimum: 0
           description: >-
-            An index that grows when a rollout reaches this node or ends. It is `0` if the
-            agent could not read the rollouts.
+            An index that grows when a staged rollout gives this node new values, or is over. To
+            wait for that, send it as `steps` in the next blocking query. It is `0` if the agent
+            could not read the state of the rollouts.
         Keys:
           type: array
           items:
@@ -641,8 +643,9 @@ components:
     KeySetOrigin:
       type: object
       description: >-
-        Identifies a cluster and its last restore. If it differs between two reads, a missing
-        key may have been lost rather than deleted.
+        Identifies a cluster and its last restore. If either field changes between two reads, the
+        data was replaced. A key that is now missing may then be absent from the new data,
+        although nobody deleted it.
       required: [Cluster, StartIndex]
       properties:
         Cluster:
@@ -674,8 +677,8 @@ components:
         Hash:
           type: string
           description: >-
-            The SHA-256 hash of what was last delivered. Equal hashes mean equal files or
-            variables.
+            The SHA-256 hash of the files or environment variables that the node last produced
+            from the keys. Equal hashes mean equal contents.
         Failed:
           anyOf:
             - $ref: '#/components/schemas/KeySetVersion'

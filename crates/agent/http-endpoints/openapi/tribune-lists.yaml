@@ -43,9 +43,9 @@ paths:
         - name: fold
           in: query
           description: >-
-            Counts sidecars in the `Sidecars` of their service instead of listing them.
-            Each instance then has the worse of its own state and its sidecar's. Only the
-            presence of the parameter counts.
+            Does not list sidecars as services. Instead, the response counts them in the field
+            `Sidecars` of the service that they belong to. Each instance then has the worse of its
+            own state and its sidecar's. Any value turns this on, even `false`.
           schema:
             type: boolean
         - name: offset
@@ -103,9 +103,10 @@ paths:
         Lists the services whose instances a client agent holds in its cache. The endpoint works
         while no server is reachable, and the web UI uses it then. The list is not paginated.
 
-        With access control, the agent must have seen the token since it started. Without servers,
-        the agent applies the permissions that it last saw, as far as `acl.down_policy` allows.
-        The request is denied if `block_endpoints` covers `/v1/health/service/`.
+        With access control, this works during an outage of the servers only for a token that has
+        been used on this agent since the agent started. The agent applies the permissions that it
+        last saw for the token, as far as `acl.down_policy` allows. The request is denied if
+        `block_endpoints` covers `/v1/health/service/`.
       parameters:
         - $ref: '#/components/parameters/pretty'
       responses:

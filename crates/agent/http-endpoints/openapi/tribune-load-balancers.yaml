@@ -42,8 +42,9 @@ paths:
       operationId: listFrontDoorRoutes
       summary: List the routes of this agent's front doors
       description: |
-        Returns the routes, warnings and certificates of each front door in this agent. The status
-        port of `tribune lb` answers this request too.
+        Returns the routes, warnings and certificates of each front door (a load balancer that
+        routes by its settings and by service tags) in this agent. The status port of `tribune lb`
+        answers this request too.
       parameters:
         - name: search
           in: query
@@ -92,9 +93,10 @@ paths:
       operationId: explainUrl
       summary: Explain how a URL would be routed
       description: |
-        Says what each front door in this agent would do with a request, without sending it. If
-        some front doors listen on the port in the URL, the others are left out. The status port
-        of `tribune lb` answers this request too.
+        Says what each front door (a load balancer that routes by its settings and by service
+        tags) in this agent would do with a request, without sending it. If any listen on the
+        URL's port, the response covers only those. The status port of `tribune lb` answers this
+        request too.
       parameters:
         - name: url
           in: query
@@ -130,7 +132,8 @@ paths:
       responses:
         '200':
           description: >-
-            One entry for each front door. The list is empty if the agent has none.
+            One entry for each front door (a load balancer that routes by its settings and by
+            service tags). The list is empty if the agent has none.
           content:
             application/json:
               schema:
@@ -237,7 +240,8 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/FrontDoorListener'
-          description: The listeners of the front door.
+          description: >-
+            The addresses on which the load balancer listens.
         Problems:
           type: array
           items:
@@ -267,7 +271,8 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/FrontDoorCertificate'
-          description: The certificates of the front door.
+          description: >-
+            The certificates of the load balancer.
     FrontDoorListener:
       type: object
       description: An address on which a front door listens.
@@ -368,8 +373,8 @@ components:
         Subject:
           type: string
           description: >-
-            The Fabio tag or Traefik name that the warning is about. Empty if it is about
-            the whole service.
+            The Fabio tag, or the name of the Traefik router, middleware or service, that the
+            warning is about. Empty if it is about the whole service.
         Problem:
           type: string
           description: What is wrong.
@@ -453,8 +458,8 @@ components:
         IsPending:
           type: boolean
           description: >-
-            True while the front door is still loading the instances of the service. Ask
-            again in a moment.
+            True while the load balancer is still loading the instances of the service. Ask again
+            in a moment.
     UrlRouting:
       type: object
       description: How a request would be routed.
@@ -477,9 +482,9 @@ components:
           type: string
           enum: [forward, redirect, respond, refused, closed, no_route]
           description: >-
-            What would happen to the request. `closed` means that its route is disabled.
-            Despite `forward`, authentication or a limit on load can still refuse a real
-            request.
+            What would happen to the request. `closed` means that its route is disabled. Even if
+            the outcome is `forward`, a real request can be refused because it fails
+            authentication or exceeds a limit.
         Summary:
           type: string
           description: The outcome in words.
@@ -487,7 +492,8 @@ components:
           type: [integer, 'null']
           minimum: 0
           description: >-
-            The HTTP status if the front door responds by itself, and otherwise `null`.
+            The HTTP status if the load balancer responds without forwarding the request, and
+            otherwise `null`.
         Location:
           type: [string, 'null']
           description: The target of a redirect, or `null`.

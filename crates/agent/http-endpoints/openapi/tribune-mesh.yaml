@@ -15,33 +15,35 @@ paths:
         - a response with a 5xx status, or with gRPC status 2, 4, 13, 14 or 15
         - a response whose body breaks off
         - a call that fails in the caller's proxy
-        - a request that the client sends in full and then abandons after at least half a second
-          without a response, such as a cancelled long poll
+        - a complete request that the client cancels after waiting at least half a second for a
+          response, such as a long poll
         - a TCP connection that breaks before the destination's first byte
 
-        A denied call is not an error. A timeout while
-        the client is slow to read is not an error either. The exception is the destination's
-        `local_request_timeout_ms`, because the caller's proxy may see only a body that breaks
-        off.
+        A denied call is not an error. Nor is a timeout that happens because the client reads
+        slowly. However, if the destination's `local_request_timeout_ms` expires, its proxy cuts
+        the response short, and the caller's proxy may count that as an error.
 
-        A pair is failing if at least three calls and 5 percent of its calls fail within ten
-        seconds. It is also failing after three failures in a row that are at most a minute apart.
-        A rare caller stays failing until a call succeeds, or for twice the pause between its
-        calls, up to a minute.
+        A pair is a calling service and its destination. It is failing if, within ten seconds, at
+        least three of its calls fail and they make up at least 5 percent of its calls. It is also
+        failing after three failures in a row that are at most a minute apart. If calls are rare,
+        the pair stays failing for twice the pause between them, up to a minute. A successful call
+        ends that early.
 
-        Envoy does not report calls, and neither does a proxy without its agent or a valid token.
-        If an agent has more than 12 such proxies, none of its proxies counts as reporting. Calls
-        to a service that does not report, or to another datacenter, are counted here only around
-        errors, by Tribune's built-in proxies on the calling side.
+        Envoy does not report calls. Neither does a built-in proxy that has lost contact with its
+        agent or lacks a valid token. An agent has room in gossip to name 12 proxies that do not
+        report. If it has more, all its proxies count as not reporting. Calls to a service that
+        does not report, or to another datacenter, are counted here only around errors, by
+        Tribune's built-in proxies on the calling side.
 
         The leader holds the statistics in memory, so an election clears them.
       parameters:
         - name: service
           in: query
           description: >-
-            Selects the pairs of this service, and adds their last hour. The token must
-            be able to read the service. The selection ignores a sidecar that also sets
-            `Connect.Native`, since it gets no calls for its service.
+            Lists only the pairs of caller and destination that include this service, and adds
+            their calls of the last hour. The token must be able to read the service. A sidecar
+            that is registered with `Connect.Native` is not treated as this service's proxy,
+            because the service's calls do not go to it.
           schema:
             type: string
         - $ref: '#/components/parameters/dc'
@@ -397,8 +399,8 @@ components:
           items:
             $ref: '#/components/schemas/MeshCallPoint'
           description: >-
-            The calls in each `Step` of that period. Intervals without calls are left out.
-            Only with `service`.
+            The calls from `Since` until `Now`, in intervals of length `Step`. Intervals without
+            calls are left out. Only with `service`.
     MeshCallTotals:
       type: object
       description: The calls of the last hour.
@@ -477,10 +479,11 @@ components:
           type: string
           enum: [all, some, none]
           description: >-
-            How many of the running proxies report calls. A token that cannot read all instances
-            gets `some` instead of `all`. With `service`, only the instances of that service
-            and its neighbours count for this. Omitted if you ask another datacenter, and
-            for proxies without an agent.
+            Whether all, some or none of the service's running proxies report calls. A token that
+            cannot read all instances gets `some` instead of `all`. With `service`, the token
+            needs to read only the instances of that service and of those that it is paired with.
+            Omitted if you ask another datacenter, or if none of the service's proxies has an
+            agent.
     MeshRoutedCaller:
       type: object
       description: >-
@@ -591,8 +594,8 @@ components:
         Outdated:
           type: string
           description: >-
-            Why the proxy may have an old configuration, or that it hangs or cannot open
-            a port.
+            The proxy's problem, as text. Usually, its intentions and routes may be out of date.
+            The field also reports a proxy that hangs or cannot open a port.
         Revoked:
           type: boolean
           description: >-
@@ -611,8 +614,8 @@ components:
         Plan:
           type: object
           description: >-
-            The proxy's listeners, routes and intentions, in an internal format that depends
-            on `format`.
+            The proxy's listeners, routes and intentions, in an internal structure. Its version
+            depends on the request's query parameter `format`.
         Certificate:
           $ref: '#/components/schemas/ProxyCertificateUpdate'
           description: A new certificate.
@@ -681,8 +684,9 @@ components:
           type: string
           enum: [Address, Mesh, PreparedQuery, Catalog]
           description: >-
-            Whether the group is a fixed address, a service's mesh endpoints, the result
-            of a prepared query, or a service's own instances.
+            Where the instances come from: a fixed address, the proxies and native instances that
+            accept a service's mesh calls, a prepared query, or the service's own instances in the
+            catalog.
         name:
           type: string
           description: The service, the prepared query, or `host:port`.
@@ -726,7 +730,8 @@ components:
           minItems: 2
           maxItems: 2
           description: >-
-            The version of a configuration that works only in part, and the reason.
+            Sent instead of `Applied` if a part of the proxy's configuration does not work. The
+            two elements are the configuration's version number and the reason.
         Alive:
           type: integer
           minimum: 0
@@ -751,8 +756,9 @@ components:
           minItems: 2
           maxItems: 2
           description: >-
-            A shorter form of `Traffic`, with the name of a service and a list of its callers,
-            each with its counts.
+            Call counts in the form `[service, [[caller, counts], ...]]`. A proxy sends this
+            instead of `Traffic` if it has no latencies, errors or outgoing calls to report, or if
+            the agent rejects `Traffic`.
       minProperties: 1
       maxProperties: 1
       additionalProperties: false
@@ -809,7 +815,9 @@ components:
           type: integer
           minimum: 0
           description: >-
-            How many of the errors the caller's proxy also counts as `unanswered`.
+            The number of errors in `calls` that came too late for the caller, which had already
+            given up or saw the response break off. The caller's proxy counts the same calls as
+            `unanswered`.
         latencies:
           type: array
           items:
@@ -822,7 +830,8 @@ components:
             minItems: 2
             maxItems: 2
           description: >-
-            A histogram of the response times, as pairs of a bucket number and a count.
+            A histogram of the response times, as pairs of a bucket number and a count. Buckets 0
+            to 7 are 1 µs wide, and the width then doubles every four buckets, up to bucket 123.
             Empty for TCP.
         cause:
           type: [string, 'null']

@@ -14,9 +14,10 @@ paths:
         exposed. The token also needs read access to the node, and to the instance if you name
         one. Both agents apply `block_endpoints` as for the equivalent `/v1/agent/` endpoint.
 
-        If the node has no agent, only the catalog changes. An agent with `allow_write_http_from`
-        rejects writes that arrive from other agents. The agent that you call writes the audit log
-        entry. An unknown query parameter is rejected with status 400.
+        If the node has no agent, only the catalog changes. If you call another agent than the
+        node's own, the request is forwarded, and the node's agent rejects it if it has
+        `allow_write_http_from` set. The agent that you call writes the audit log entry. An
+        unknown query parameter is rejected with status 400.
       parameters:
         - name: node
           in: path
@@ -109,9 +110,10 @@ paths:
         exposed. The token also needs read access to the node, and to the instance if you name
         one. Both agents apply `block_endpoints` as for the equivalent `/v1/agent/` endpoint.
 
-        If the node has no agent, only the catalog changes. An agent with `allow_write_http_from`
-        rejects writes that arrive from other agents. The agent that you call writes the audit log
-        entry. An unknown query parameter is rejected with status 400.
+        If the node has no agent, only the catalog changes. If you call another agent than the
+        node's own, the request is forwarded, and the node's agent rejects it if it has
+        `allow_write_http_from` set. The agent that you call writes the audit log entry. An
+        unknown query parameter is rejected with status 400.
       parameters:
         - name: node
           in: path
@@ -195,9 +197,10 @@ paths:
         exposed. The token also needs read access to the node, and to the instance if you name
         one. Both agents apply `block_endpoints` as for the equivalent `/v1/agent/` endpoint.
 
-        If the node has no agent, only the catalog changes. An agent with `allow_write_http_from`
-        rejects writes that arrive from other agents. The agent that you call writes the audit log
-        entry. An unknown query parameter is rejected with status 400.
+        If the node has no agent, only the catalog changes. If you call another agent than the
+        node's own, the request is forwarded, and the node's agent rejects it if it has
+        `allow_write_http_from` set. The agent that you call writes the audit log entry. An
+        unknown query parameter is rejected with status 400.
       parameters:
         - name: node
           in: path
@@ -372,8 +375,8 @@ paths:
       responses:
         '200':
           description: >-
-            The services of the load balancers, or with `service-id` the connections of
-            the proxy.
+            The services of the load balancers, or, if `service-id` names a proxy, the status of
+            its xDS connections to the agent.
           content:
             application/json:
               schema:

@@ -285,8 +285,10 @@ paths:
         Makes the built-in CA sign with a new root. The old root stays trusted until no
         certificate of an agent or a service depends on it, which takes six days by default.
 
-        The CA refuses a rotation that would break calls to a datacenter whose servers are cut
-        off. Send the request to an agent in the datacenter whose root you want to replace.
+        A datacenter whose servers cannot reach the other datacenters receives no new roots,
+        although its services may still make and receive mesh calls. The CA refuses a rotation
+        that would break those calls. Send the request to an agent in the datacenter whose root
+        you want to replace.
 
         An unknown query parameter is rejected with status 400, so that a typo cannot change more
         than you intended.

@@ -80,8 +80,7 @@ paths:
         - name: fold
           in: query
           description: >-
-            Shows each instance together with its sidecar. Only the presence of the parameter
-            counts.
+            Shows each instance together with its sidecar. Any value turns this on, even `false`.
           schema:
             type: boolean
         - name: limit
@@ -259,7 +258,7 @@ paths:
       summary: Read a service's last hour
       description: |
         Returns how many instances a service had during the last hour, and how many of them were
-        healthy. A token that cannot read all nodes gets no points.
+        healthy. A token that cannot read all nodes gets a response without data points.
 
         Each server takes a measurement every ten seconds, so a shorter failure may not appear.
         The history is in the memory of the server that answers, and starts again when that server
@@ -343,8 +342,8 @@ components:
     ReportedProblem:
       type: object
       description: >-
-        One cause, with everything that follows from it. Fields that do not apply to its
-        kind are omitted.
+        One problem in the cluster, with its cause and everything that it affects. Fields that do
+        not apply to this kind of problem are omitted.
       required: [ID, Kind, Severity, Summary, Cause, NextStep]
       properties:
         ID:
@@ -432,10 +431,13 @@ components:
           description: The services whose calls fail because of the problem.
         Calls:
           type: string
-          description: How those calls fail, unless `Cause` already says so.
+          description: >-
+            How the mesh calls that this problem affects fail, unless `Cause` already says so.
         Copies:
           $ref: '#/components/schemas/ProblemNames'
-          description: The replicas that do not follow their source because of the problem.
+          description: >-
+            The data, such as tokens or keys, whose replication from another datacenter has
+            stopped because of the problem.
     ProblemNames:
       type: object
       description: A list of names that may be shortened.
@@ -514,8 +516,8 @@ components:
         Removed:
           $ref: '#/components/schemas/InstanceRemoval'
           description: >-
-            For an unknown service, the last time that this agent removed an instance of
-            it.
+            If the service is not registered, the last time that this agent deregistered an
+            instance of it because of a critical check.
         DnsOnlyPassing:
           type: boolean
           description: >-
@@ -538,7 +540,8 @@ components:
         SidecarsUnknown:
           type: boolean
           description: >-
-            True if you asked for `fold`, but no server was available to list the sidecars.
+            True if the query parameter `fold` asked to show each instance with its sidecar, but
+            no server was available to look up the sidecars.
     InstanceRemoval:
       type: object
       description: >-
@@ -748,8 +751,8 @@ components:
     CheckRunDetails:
       type: object
       description: >-
-        When a check has run, and with what results. Times are durations such as `1.5s`,
-        measured from the response.
+        The timing and results of a check's runs. Times are durations such as `1.5s`, before or
+        after the moment at which the agent answered your request.
       required:
         - Results
         - SuccessesInARow
@@ -843,8 +846,8 @@ components:
         Previous:
           type: string
           description: >-
-            The name of the previous leader. Empty if the leader has known no other since
-            it started.
+            The name of the previous leader. Empty if the current leader has seen no other leader
+            since its process started.
         Since:
           type: string
           format: date-time

@@ -537,8 +537,9 @@ const REPLICATION: Group = Group {
             metric_type: Gauge,
             unit: "items",
             labels: &["copy", "source"],
-            description: "How many keys, tokens or other items differ from the source after a \
-                restore or a promotion. `tribune operator copies` lists them.",
+            description: "How many replicated keys, tokens or other items differ between this \
+                datacenter and the one that it replicates them from, after a restore or the \
+                promotion of a new primary. `tribune operator copies` lists them.",
         },
         Metric {
             name: "copies.primary_disputed",
@@ -601,8 +602,8 @@ const CLIENTS: Group = Group {
 const HTTP: Group = Group {
     title: "The HTTP API",
     introduction: "Every agent exports these metrics for the requests that it receives. A metric \
-        with the label `service` counts up to 1,024 names separately, and all others as `other`. \
-        A name disappears after an hour without requests.",
+        with the label `service` has a separate series for each of up to 1,024 services, and \
+        counts all further services as `other`. A name disappears after an hour without requests.",
     prometheus_prefix: "consul_",
     metrics: &[
         Metric {
@@ -620,7 +621,7 @@ const HTTP: Group = Group {
             unit: "requests",
             labels: &["result_not_modified"],
             description: "The requests with `?cached` that the agent could not answer from its \
-                cache. The label is always `false`.",
+                cache. The label `result_not_modified` is always `false`.",
         },
         Metric {
             name: "catalog.service.query",
@@ -1037,32 +1038,36 @@ const BALANCERS: Group = Group {
             metric_type: Gauge,
             unit: "0 or 1",
             labels: &["balancer"],
-            description: "1 if requests to a [front door](../user/front-door/README.md) fail \
-                because it cannot read the catalog, or has no certificate for the mesh.",
+            description: "1 if requests fail because a load balancer that acts as a [front \
+                door](../user/front-door/README.md) cannot read the catalog, or lacks the \
+                certificate that it needs to call services in the mesh.",
         },
         Metric {
             name: "load_balancer.outdated",
             metric_type: Gauge,
             unit: "0 or 1",
             labels: &["balancer"],
-            description: "1 if a front door still serves requests, but cannot update its routes \
-                from tags or renew its certificate for the mesh.",
+            description: "1 if a load balancer that acts as a [front \
+                door](../user/front-door/README.md) still serves requests, but cannot update its \
+                routes from service tags or renew its certificate for the mesh.",
         },
         Metric {
             name: "load_balancer.closed_routes",
             metric_type: Gauge,
             unit: "routes",
             labels: &["balancer"],
-            description: "The routes of a front door that are disabled because of their tags, and \
-                answer with status 503.",
+            description: "The routes that a load balancer has disabled because it refuses the \
+                service tags that define them. They answer with status 503, and `tribune lb \
+                routes` shows the reasons.",
         },
         Metric {
             name: "load_balancer.refused_tags",
             metric_type: Gauge,
             unit: "warnings",
             labels: &["balancer"],
-            description: "The warnings about tags that made a front door disable a route or leave \
-                it out. Services to which `allowed_hosts` gives no host at all do not count.",
+            description: "The number of warnings about service tags that made a load balancer \
+                disable a route, which then answers 503, or ignore the route. A service is not \
+                counted if `allowed_hosts` allows it no host.",
         },
     ],
 };

@@ -220,8 +220,9 @@ const MESH: Group = Group {
             kind: "calls-denied",
             severity: Warning,
             meaning: "Intentions denied at least three calls from one service to another in the \
-                last minute. The problem is reported while the intentions still deny that caller, \
-                or while HTTP rules deny 90% of its calls.",
+                last minute. The problem lasts as long as the intentions deny that caller \
+                outright. If they decide for each request, by HTTP rules, it lasts as long as \
+                they deny 90% of the calls.",
             action: "If the calls are wanted, allow them with an intention. Otherwise, remove the \
                 upstream from the caller.",
             guide: "mesh/intentions.md",
@@ -235,9 +236,10 @@ const BALANCERS: Group = Group {
         Problem {
             kind: "balancer-failing",
             severity: CriticalIf("the balancer cannot serve some or all of its routes"),
-            meaning: "A front door cannot read the catalog, or cannot get or renew its \
-                certificate for the mesh. It may still be serving the routes that it already \
-                knows. The usual cause is its token.",
+            meaning: "A front door (a load balancer that routes by its settings and by service \
+                tags) cannot read the catalog, or cannot get or renew its certificate for the \
+                mesh. It may still be serving the routes that it already knows. The usual cause \
+                is that its ACL token is rejected or lacks a permission.",
             action: "Run `tribune lb routes` on that machine, and fix the cause that it shows. \
                 The balancer tries again by itself.",
             guide: "front-door/README.md",
@@ -245,8 +247,8 @@ const BALANCERS: Group = Group {
         Problem {
             kind: "balancer-tags",
             severity: Warning,
-            meaning: "A front door refuses routing tags of a service, and has disabled those \
-                routes or left them out.",
+            meaning: "A load balancer refuses the tags with which a service defines its routes. \
+                It has either disabled those routes, so that they answer 503, or ignored them.",
             action: "Run `tribune lb routes` to see the reason. Correct the service's tags, or \
                 the balancer's settings.",
             guide: "front-door/README.md",
@@ -339,8 +341,9 @@ const DATACENTERS: Group = Group {
         Problem {
             kind: "copy-differs",
             severity: Warning,
-            meaning: "After a restore or a promotion, this datacenter has replicated keys, tokens \
-                or entries that their source lacks, or has in a different version.",
+            meaning: "After a restore or the promotion of a new primary, some keys, tokens or \
+                configuration entries in this datacenter no longer match the datacenter that they \
+                are replicated from. There, they are missing or different.",
             action: "Run `tribune operator copies` to see the differences, and choose which \
                 version to keep.",
             guide: "datacenters/copies.md",
@@ -406,8 +409,8 @@ const BACKUPS: Group = Group {
         Problem {
             kind: "backup-late",
             severity: Warning,
-            meaning: "No scheduled backup has succeeded for two intervals, although none has \
-                failed. This happens if the current leader has no `backup` block.",
+            meaning: "Two intervals have passed without a scheduled backup, and no attempt has \
+                reported a failure. This happens if the current leader has no `backup` block.",
             action: "Give every server the same `backup` block, and read the leader's log.",
             guide: "backup.md",
         },
@@ -431,20 +434,22 @@ const MIGRATION: Group = Group {
             kind: "consul-servers",
             severity: Critical,
             meaning: "Consul's servers are running in the same gossip pool, although this cluster \
-                is not in standby. Requests from the agents that choose those servers fail. If \
-                Consul's servers could elect a leader, this cluster accepts no writes.",
+                is not in standby, the mode in which it refuses writes during a migration. \
+                Requests from the agents that choose those servers fail. If there are enough \
+                Consul servers to elect a leader, this cluster accepts no writes.",
             action: "Stop Consul's servers, and keep them from starting again.",
             guide: "migration/troubleshooting.md",
         },
         Problem {
             kind: "consul-agents-unserved",
-            severity: CriticalIf("Consul's agents cannot use any server of this cluster"),
+            severity: CriticalIf("Consul's agents can use none of this cluster's servers"),
             meaning: "The gossip pool has client agents of Consul, but not all of this cluster's \
-                servers serve them. The problem is also reported if another Tribune cluster in \
-                the pool takes those agents, or would take them after a migration.",
+                servers accept their requests. The problem is also reported if those agents use \
+                another Tribune cluster in the same pool, or would do so after a migration.",
             action: "Set `serve_consul_agents` on every server, and check that `tribune operator \
-                mode` shows `serving`. If there are two clusters, stop the servers of the \
-                unwanted one, and run `tribune force-leave` for each.",
+                mode` shows `serving`. If two Tribune clusters share the gossip pool, stop the \
+                servers of the unwanted cluster, and run `tribune force-leave` for each of those \
+                servers.",
             guide: "migration/troubleshooting.md",
         },
         Problem {
