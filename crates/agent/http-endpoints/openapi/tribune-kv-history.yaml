@@ -29,8 +29,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
-            a single key.
+            `recurse`. A path that ends with a slash is a prefix even without this parameter.
+            With `recurse=false`, it names a single key.
           schema:
             type: boolean
         - name: index
@@ -110,8 +110,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
-            a single key.
+            `recurse`. A path that ends with a slash is a prefix even without this parameter.
+            With `recurse=false`, it names a single key.
           schema:
             type: boolean
         - name: index
@@ -205,8 +205,8 @@ paths:
           in: query
           description: >-
             Treats the path as a prefix. To act on all keys, leave the path empty and set
-            `recurse`. With an explicit `recurse=false`, even a path that ends with a slash names
-            a single key.
+            `recurse`. A path that ends with a slash is a prefix even without this parameter.
+            With `recurse=false`, it names a single key.
           schema:
             type: boolean
         - $ref: '#/components/parameters/dc'
