@@ -113,7 +113,8 @@ pub enum Reason {
     /// The instance lacks this tag of the query.
     #[serde(rename_all = "PascalCase")]
     MissingTag { tag: String },
-    /// The instance's name or address cannot be represented in DNS.
+    /// The instance's name or address cannot be represented in DNS, or the agent's DNS token may
+    /// not read the instance.
     #[serde(rename_all = "PascalCase")]
     NotForDns { why: String },
     /// The agent has registered the instance, but has not synced it to the catalog yet.

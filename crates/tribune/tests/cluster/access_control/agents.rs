@@ -247,6 +247,53 @@ fn a_service_whose_token_is_gone_is_named() {
 }
 
 #[test]
+fn why_applies_the_permissions_of_the_dns_token() {
+    let command = AgentCommand::dev(program_path()).config(CLOSED);
+    let agent = command.start().unwrap();
+    let root = User::of(&agent, ROOT);
+    let web = json!({ "Node": "far", "Address": "127.0.0.2", "Service": { "Service": "web" } });
+    root.write("/v1/catalog/register", &web);
+
+    let check = |problem: Option<&str>| {
+        let why = parsed(&root.get("/v1/agent/why/service/web"));
+        let instance = &why["Instances"][0];
+        assert_eq!(instance["Passing"]["In"], true, "{why}");
+        assert_eq!(instance["DNS"]["In"], problem.is_none(), "{why}");
+        if let Some(problem) = problem {
+            let reason = text(&instance["DNS"]["Reasons"][0]["Why"]);
+            assert!(reason.contains(problem), "{reason}");
+            assert!(reason.contains("acl set-agent-token dns"), "{reason}");
+        }
+        let addresses = resolve(command.dns(), "web.service.consul").unwrap_or_default();
+        assert_eq!(addresses.is_empty(), problem.is_some(), "{why}");
+    };
+    check(Some(
+        r#"DNS token may not read the service "web" or the node "far"."#,
+    ));
+
+    let of_service = root.grant(r#"service "web" { policy = "read" }"#);
+    let of_node = root.grant(r#"node "far" { policy = "read" }"#);
+    let of_both = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
+    let unknown = root.with("unknown");
+    for (slot, user, problem) in [
+        // DNS uses the default token until it has one of its own.
+        ("default", &of_both, None),
+        ("dns", &of_service, Some(r#"not read the node "far"."#)),
+        ("dns", &of_node, Some(r#"not read the service "web"."#)),
+        (
+            "dns",
+            &unknown,
+            Some("does not know this agent's DNS token"),
+        ),
+        ("dns", &of_both, None),
+    ] {
+        let path = format!("/v1/agent/token/{slot}");
+        root.write(&path, &json!({ "Token": user.secret }));
+        check(problem);
+    }
+}
+
+#[test]
 fn dns_and_load_balancers_follow_their_token_at_once() {
     let instance = closed("").0;
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));

@@ -7,6 +7,7 @@
 //! instance is shown together with its sidecar proxy, found among the service's mesh endpoints.
 
 mod details;
+mod dns_access;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use tribune_state::catalog::{
 use tribune_state::{ServiceName, query};
 
 use self::details::DetailedWhy;
+use self::dns_access::DnsAccess;
 use super::services_and_checks::check_bytes;
 use crate::catalog::tags_of;
 use crate::folded_health::FoldedHealth;
@@ -80,6 +82,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some(local) => find_unsynced(&api, local, &permissions, &name, &in_catalog),
         None => Vec::new(),
     };
+    let dns_access = DnsAccess::resolve(&api).await;
     let selection = select(&in_catalog, &unsynced, sidecars, &call.params)?;
 
     // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
@@ -88,8 +91,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
     // `instances` is later matched by position with `rows`, so neither may be reordered.
     let rows = [&selection.in_catalog[..], &selection.unsynced[..]].concat();
-    let mut instances = explain_selected(&api, &in_catalog, &selection.in_catalog, &tags);
-    instances.extend(selection.unsynced.iter().copied().map(explain_unsynced));
+    let mut instances =
+        explain_selected(&api, &dns_access, &in_catalog, &selection.in_catalog, &tags);
+    for row in &selection.unsynced {
+        let mut instance = explain_unsynced(row);
+        dns_access.explain(row, &mut instance.dns);
+        instances.push(instance);
+    }
     if let Some(local) = readable_local {
         add_local_details(&api, local, &mut instances).await;
     }
@@ -141,6 +149,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// service's other instances, which are in `in_catalog`.
 fn explain_selected(
     api: &Api,
+    dns_access: &DnsAccess,
     in_catalog: &[Instance],
     selected: &[&Instance],
     tags: &[String],
@@ -150,11 +159,19 @@ fn explain_selected(
         .iter()
         .map(|entry| explain_instance(entry, tags, only_passing))
         .collect();
-    apply_panic_threshold(in_catalog, tags, only_passing, &mut explained);
+    for (entry, instance) in selected.iter().zip(&mut explained) {
+        dns_access.explain(entry, &mut instance.dns);
+    }
+    // DNS applies the remaining rules only to the instances that its token may read.
+    let readable: Vec<&Instance> = in_catalog
+        .iter()
+        .filter(|entry| !dns_access.hides(entry))
+        .collect();
+    apply_panic_threshold(&readable, tags, only_passing, &mut explained);
     // `prefer_zone` applies only within this agent's datacenter.
     if api.config.dns.prefers_zone && !api.membership.is_remote {
         let pairs = selected.iter().copied().zip(&mut explained);
-        add_zone_notes(api, in_catalog, tags, pairs);
+        add_zone_notes(api, &readable, tags, pairs);
     }
     explained
 }
@@ -366,13 +383,14 @@ fn explain_instance(instance: &Instance, tags: &[String], only_passing: bool) ->
 /// Applies the panic threshold: while too few instances are healthy, DNS also returns the instances
 /// that are excluded only because of failing checks.
 fn apply_panic_threshold(
-    in_catalog: &[Instance],
+    readable: &[&Instance],
     tags: &[String],
     only_passing: bool,
     explained: &mut [WhyInstance],
 ) {
-    let tagged = in_catalog
+    let tagged = readable
         .iter()
+        .copied()
         .filter(|instance| tags.iter().all(|tag| has_tag(&instance.service, tag)));
     let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else {
         return;
@@ -397,15 +415,16 @@ fn apply_panic_threshold(
 /// zone, because `dns_config.prefer_zone` gives them nearer instances.
 fn add_zone_notes<'a>(
     api: &Api,
-    in_catalog: &[Instance],
+    readable: &[&Instance],
     tags: &[String],
     explained: impl Iterator<Item = (&'a Instance, &'a mut WhyInstance)>,
 ) {
     let consumer = Consumer::Dns {
         only_passing: api.config.dns.only_passing,
     };
-    let tagged = in_catalog
+    let tagged = readable
         .iter()
+        .copied()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
     // If too many instances are unhealthy, DNS ignores both health and zones, so notes about zones
     // would be wrong.
@@ -417,8 +436,9 @@ fn add_zone_notes<'a>(
         zone: api.config.node.zone.clone(),
     };
     let distance = |entry: &Instance| zone_distance(&entry.node, &entry.service, &own_locality);
-    let live = in_catalog
+    let live = readable
         .iter()
+        .copied()
         .filter(|entry| consumer.exclusion_reasons(entry, tags).is_empty());
     let Some(nearest) = live.map(distance).min() else {
         return;
