@@ -10,7 +10,7 @@ use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
 use tribune_base::manual::Page;
 use tribune_cloud::SearchLog;
-use tribune_config::CloudJoin;
+use tribune_config::{CloudJoin, GossipPool};
 use tribune_gossip::{Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_ordering::Order as _;
@@ -76,6 +76,7 @@ pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<Nod
 /// the address turns out to be the local agent's own.
 pub async fn keep_joining_agent(
     gossip: &Gossip,
+    pool: GossipPool,
     agent: &str,
     retry_interval: Duration,
     is_complete: &dyn Fn(&Members) -> bool,
@@ -101,7 +102,7 @@ pub async fn keep_joining_agent(
     loop {
         let joined = match &mut cloud_search {
             Some((log, cloud)) => join_through_cloud(gossip, cloud, log, retry_interval).await,
-            None => join_until_answered(gossip, agent, retry_interval).await,
+            None => join_until_answered(gossip, pool, agent, retry_interval).await,
         };
         // Failed joins were retried above, so an error means that this agent has left the pool.
         let Ok(names) = joined else { return };
@@ -138,6 +139,7 @@ pub async fn keep_joining_agent(
 /// If this agent has left the pool.
 async fn join_until_answered(
     gossip: &Gossip,
+    pool: GossipPool,
     agent: &str,
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
@@ -150,7 +152,7 @@ async fn join_until_answered(
             Ok(result) => result?,
             Err(_) if has_warned => attempt.await?,
             Err(_) => {
-                warn_of_silence(gossip, agent);
+                warn_of_silence(gossip, pool, agent);
                 has_warned = true;
                 attempt.await?
             }
@@ -168,7 +170,7 @@ async fn join_until_answered(
         if has_warned {
             tracing::debug!(agent, error, "cannot join an agent");
         } else {
-            warn_of_failed_join(agent, error);
+            warn_of_failed_join(pool, agent, error);
             has_warned = true;
         }
         sleep(delay).await;
@@ -177,16 +179,18 @@ async fn join_until_answered(
 }
 
 /// Reports an attempt to join `agent` that has had no answer for `SILENCE_MAX`.
-fn warn_of_silence(gossip: &Gossip, agent: &str) {
+fn warn_of_silence(gossip: &Gossip, pool: GossipPool, agent: &str) {
     let reason = format!("no answer within {} seconds", SILENCE_MAX.as_secs());
-    warn_of_failed_join(agent, &reason);
+    warn_of_failed_join(pool, agent, &reason);
     gossip.note_join_failure(agent.to_owned(), reason);
 }
 
-fn warn_of_failed_join(agent: &str, error: &str) {
+fn warn_of_failed_join(pool: GossipPool, agent: &str, error: &str) {
+    let advice = pool.port_advice(agent);
     tracing::warn!(
         agent,
         error,
+        hint = advice.as_deref(),
         see = %Page::CLUSTER,
         "cannot join an agent; trying again until it answers"
     );

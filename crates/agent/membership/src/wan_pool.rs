@@ -20,8 +20,8 @@ use tokio::time::sleep;
 use tribune_base::Failure;
 use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
 use tribune_base::task::Task;
-use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
+use tribune_config::{GossipPool, RuntimeConfig};
 use tribune_gossip::{
     AllowedNetworks, Member, MemberStatus, Members, PoolConfig, TagRules, Tags, Timing,
 };
@@ -311,6 +311,7 @@ async fn join_configured_servers(
     let joins = config.wan_agents.iter().map(|agent| {
         keep_joining_agent(
             gossip,
+            GossipPool::Wan,
             agent,
             interval,
             &is_complete,

@@ -34,6 +34,12 @@ pub fn lacks_token(client: &Client) -> bool {
     raw::config(client).token.is_none()
 }
 
+/// Returns true if `client` has met a problem with its agent's address, TLS or token, which
+/// [`after_command`] explains.
+pub fn has_obstacle(client: &Client) -> bool {
+    raw::obstacle(client).is_some()
+}
+
 /// Returns the hint on how to pass a token. `problem` is a sentence that says why one is needed.
 pub fn missing_token(problem: &str) -> String {
     format!(
@@ -60,6 +66,16 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
         Obstacle::EmptyUnderAcls => {
             missing_token("No token was given, so access control may have hidden the results.")
         }
+        Obstacle::UnknownToken if lacks_token(client) => missing_token(
+            "No token was given, and the cluster does not know the agent's default token.",
+        ),
+        Obstacle::UnknownToken => format!(
+            "The cluster does not know this token.\n\
+             Pass the token's SecretID, not its AccessorID, and check {}.\n\
+             See {}",
+            console.variable_in_effect("CONSUL_HTTP_TOKEN"),
+            Page::ACCESS_CONTROL
+        ),
         Obstacle::Unreachable => format!(
             "No agent answers at {address}.\n\
              To start one for a first try, run `{} agent -dev`.\n\
@@ -99,7 +115,7 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
 }
 
 fn tls_hint(text: &str) -> String {
-    format!("{text}\nSee {}", Page::PRODUCTION)
+    format!("{text}\nSee {}", Page::COMMAND_LINE)
 }
 
 /// Returns the end of a sentence that tells the user how to make the command use `address`.

@@ -2,8 +2,9 @@
 //! `reload`.
 
 use tribune_cli_base::console::runtime;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, help};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, help, hints};
 use tribune_client::api::visible;
+use tribune_config::GossipPool;
 
 pub const FORCE_LEAVE: Command = Command {
     name: "force-leave",
@@ -110,15 +111,29 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ));
     }
     let client = console.client(flags)?;
+    let pool = if flags.bool("wan") {
+        GossipPool::Wan
+    } else {
+        GossipPool::Lan
+    };
     let mut joined = 0_usize;
     for address in &flags.words {
         let mut join = client.agent().join(address);
-        if flags.bool("wan") {
+        if pool == GossipPool::Wan {
             join = join.option("wan", 1);
         }
         match console.wait(join, &format!("Error joining address '{address}'")) {
             Ok(()) => joined += 1,
-            Err(failure) => console.error_lines(&failure.text.unwrap_or_default()),
+            Err(failure) => {
+                console.error_lines(&failure.text.unwrap_or_default());
+                // The port is not to blame if the agent was unreachable or refused the request.
+                if !hints::has_obstacle(&client)
+                    && !console.is_consul()
+                    && let Some(advice) = pool.port_advice(address)
+                {
+                    console.error(&format!("Hint: {advice}."));
+                }
+            }
         }
     }
     if joined == 0 {

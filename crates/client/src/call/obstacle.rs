@@ -10,6 +10,9 @@ use crate::error::{Cause, ErrorKind};
 const DEFAULT_POLICY_HEADER: &str = "X-Consul-Default-Acl-Policy";
 /// Part of the body with which an agent refuses a request because of its ACLs.
 const PERMISSION_DENIED: &str = "Permission denied";
+/// The whole body with which an agent refuses a token that the cluster does not know. Longer bodies
+/// with these words are about something else, such as a token that the request wants to read.
+const UNKNOWN_TOKEN: &[u8] = b"ACL not found";
 /// Parts of the bodies with which Tribune, and servers written in Go, refuse plain HTTP on an HTTPS
 /// port.
 const NEEDS_HTTPS: [&str; 2] = ["This port needs HTTPS", "HTTP request to an HTTPS server"];
@@ -33,6 +36,8 @@ pub enum Obstacle {
     NeedsClientCertificate,
     /// ACLs have denied the request.
     Denied,
+    /// The cluster does not know the token with which the request was made.
+    UnknownToken,
     /// A list is empty, and the agent denies access by default. An agent does not tell a caller
     /// without a token whether it has removed results, so the list may also be truly empty.
     EmptyUnderAcls,
@@ -79,6 +84,9 @@ impl Obstacle {
         let says = |text: &str| String::from_utf8_lossy(body).contains(text);
         match status {
             StatusCode::FORBIDDEN if says(PERMISSION_DENIED) => Some(Obstacle::Denied),
+            StatusCode::FORBIDDEN if body.trim_ascii() == UNKNOWN_TOKEN => {
+                Some(Obstacle::UnknownToken)
+            }
             StatusCode::BAD_REQUEST if NEEDS_HTTPS.into_iter().any(says) => {
                 Some(Obstacle::NeedsHttps)
             }

@@ -40,6 +40,7 @@ macro_rules! pages {
 pages! {
     ACCESS_CONTROL = "user/access/README";
     CLUSTER = "user/cluster";
+    COMMAND_LINE = "user/platforms/command-line";
     CONFIGURATION = "reference/configuration";
     GETTING_STARTED = "user/getting-started";
     PROBLEMS = "reference/problems";

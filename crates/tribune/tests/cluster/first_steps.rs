@@ -79,6 +79,35 @@ fn a_command_that_needs_a_token_says_once_how_to_pass_one() {
 }
 
 #[test]
+fn a_token_that_the_cluster_does_not_know_gets_a_hint() {
+    let agent = start_dev(
+        r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#,
+    );
+    wait_until_equal("the first token", &Some(0), || {
+        Ok(run(&agent, "kv put -token=root a 1").code)
+    })
+    .expect("a write");
+
+    let hint = "SecretID, not its AccessorID, and check CONSUL_HTTP_TOKEN.";
+    for line in ["kv put -token=wrong a 2", "members -token=wrong"] {
+        let ran = run(&agent, line);
+        assert_eq!(ran.errors.matches(hint).count(), 1, "{line}: {ran:?}");
+    }
+
+    // Here the caller's token is valid, and the one that it asks for does not exist.
+    let absent = "11111111-1111-1111-1111-111111111111";
+    let line = format!("acl token read -token=root -accessor-id={absent}");
+    let ran = run(&agent, &line);
+    assert!(ran.errors.contains("ACL not found"), "{ran:?}");
+    assert!(!ran.errors.contains(hint), "{ran:?}");
+
+    let ran = run(&agent, "acl set-agent-token -token=root default wrong");
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    let ran = run(&agent, "kv put a 2");
+    assert!(ran.errors.contains("the agent's default token"), "{ran:?}");
+}
+
+#[test]
 fn an_empty_list_needs_no_token_without_access_control() {
     assert_eq!(run(&start_dev(""), "kv get -recurse").errors, "");
 }
@@ -118,6 +147,8 @@ fn each_mistake_with_tls_names_the_flag_that_corrects_it() {
     ] {
         let ran = run_at(directory, address, line);
         assert!(ran.errors.contains(&advice), "{address} {line}: {ran:?}");
+        let page = "user/platforms/command-line";
+        assert!(ran.errors.contains(page), "{address} {line}: {ran:?}");
     }
 }
 
@@ -229,6 +260,27 @@ fn a_refused_join_is_logged_after_the_agent_says_that_it_runs() {
         &format!("127.0.0.1:{}", free_port()),
         "refused",
     );
+}
+
+#[test]
+fn a_failed_join_at_another_port_names_the_gossip_port() {
+    let advice = "an agent is joined at its gossip port, 8301 by default";
+    let agent = start_dev("");
+    let address = agent.http.to_string();
+    let ran = run(&agent, &format!("join {address}"));
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    assert!(ran.errors.contains(advice), "{ran:?}");
+
+    let ran = run(&agent, &format!("join -wan {address}"));
+    assert!(ran.errors.contains("port, 8302 by default"), "{ran:?}");
+
+    // Without an agent, nothing has tried the port.
+    let data = temp_dir();
+    let no_agent = format!("127.0.0.1:{}", free_port());
+    let ran = run_at(data.path(), &no_agent, &format!("join {address}"));
+    assert!(!ran.errors.contains(advice), "{ran:?}");
+
+    await_join_warning(data.path(), &address, advice);
 }
 
 #[test]

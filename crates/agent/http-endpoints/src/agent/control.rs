@@ -10,6 +10,7 @@ use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_base::task::boxed;
 use tribune_cluster::Read;
+use tribune_config::GossipPool;
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
 use tribune_operations::join::reach;
@@ -25,9 +26,6 @@ use crate::operator;
 /// server that has only just stopped can be removed.
 const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The default ports of gossip.
-const SERF_PORT: u16 = 8301;
-const SERF_WAN_PORT: u16 = 8302;
 
 /// Leaves the cluster and the gossip pool, and stops the agent after the answer is sent.
 pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
@@ -66,7 +64,12 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     let is_wan = call.params.has("wan");
-    let port = if is_wan { SERF_WAN_PORT } else { SERF_PORT };
+    let pool = if is_wan {
+        GossipPool::Wan
+    } else {
+        GossipPool::Lan
+    };
+    let port = pool.default_port();
     // Resolving the host name can block a thread for long. The main runtime needs its blocking
     // threads to save service registrations, so use the runtime for slow work.
     let reached = api

@@ -19,8 +19,8 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tribune_base::Failure;
 use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
+use tribune_config::{GossipPool, RuntimeConfig};
 use tribune_gossip::{
     AllowedNetworks, Member, MemberStatus, Members, NodeDescription, NodeName, PoolConfig, Tags,
     Timing, UserEvent,
@@ -210,6 +210,7 @@ impl LanPool {
             };
             keep_joining_agent(
                 gossip,
+                GossipPool::Lan,
                 agent,
                 interval,
                 &has_server,
