@@ -697,7 +697,8 @@ components:
             - not-for-dns
             - not-in-catalog
           description: >-
-            The kind of reason. `not-for-dns` means that DNS cannot return the instance's
+            The kind of reason. `not-for-dns` means that the agent's DNS token may not read the
+            instance, or that DNS cannot return the instance's
             name or address. `not-in-catalog` means that the agent has the registration,
             but has not written it to the catalog yet.
         Notes:

@@ -80,6 +80,7 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
             "No agent answers at {address}.\n\
              To start one for a first try, run `{} agent -dev`.\n\
              To use another agent, {}.\n\
+             By default, an agent accepts commands only from its own machine.\n\
              See {}",
             console.program(),
             how_to_set_address(console, "HOST:PORT"),
@@ -88,6 +89,15 @@ fn advice(console: &Console, client: &Client, obstacle: Obstacle) -> Option<Stri
         Obstacle::TimedOut => format!(
             "{address} did not answer in time.\n\
              Check the address, any firewall in between, and the agent's log."
+        ),
+        Obstacle::Disconnected => format!(
+            "{address} closed the connection without an answer.\n\
+             Check that this is an agent's HTTP port, 8500 by default, and read the agent's log."
+        ),
+        Obstacle::AlreadyBootstrapped => format!(
+            "This cluster already has its first management token.\n\
+             If you have lost that token, see {}",
+            Page::ACCESS_CONTROL
         ),
         Obstacle::NeedsHttps => tls_hint(&format!(
             "The agent at {address} expects HTTPS.\nTo use it, {}.",

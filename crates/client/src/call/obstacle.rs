@@ -10,6 +10,8 @@ use crate::error::{Cause, ErrorKind};
 const DEFAULT_POLICY_HEADER: &str = "X-Consul-Default-Acl-Policy";
 /// Part of the body with which an agent refuses a request because of its ACLs.
 const PERMISSION_DENIED: &str = "Permission denied";
+/// Part of the body with which an agent refuses to bootstrap access control a second time.
+const ALREADY_BOOTSTRAPPED: &str = "ACL bootstrap no longer allowed";
 /// The whole body with which an agent refuses a token that the cluster does not know. Longer bodies
 /// with these words are about something else, such as a token that the request wants to read.
 const UNKNOWN_TOKEN: &[u8] = b"ACL not found";
@@ -24,6 +26,8 @@ pub enum Obstacle {
     Unreachable,
     /// The connection or the response did not come in time.
     TimedOut,
+    /// The connection broke before an answer, as it does at a port that does not speak HTTP.
+    Disconnected,
     /// The request used plain HTTP, and the port expects HTTPS.
     NeedsHttps,
     /// The request used HTTPS, and the port expects plain HTTP.
@@ -36,6 +40,8 @@ pub enum Obstacle {
     NeedsClientCertificate,
     /// ACLs have denied the request.
     Denied,
+    /// The first management token has already been created.
+    AlreadyBootstrapped,
     /// The cluster does not know the token with which the request was made.
     UnknownToken,
     /// A list is empty, and the agent denies access by default. An agent does not tell a caller
@@ -62,6 +68,7 @@ impl Obstacle {
             _ => match cause.kind() {
                 ErrorKind::NoConnection => Some(Obstacle::Unreachable),
                 ErrorKind::Timeout => Some(Obstacle::TimedOut),
+                ErrorKind::Disconnected => Some(Obstacle::Disconnected),
                 _ => None,
             },
         }
@@ -83,6 +90,9 @@ impl Obstacle {
     pub(super) fn of_refusal(status: StatusCode, body: &[u8]) -> Option<Obstacle> {
         let says = |text: &str| String::from_utf8_lossy(body).contains(text);
         match status {
+            StatusCode::FORBIDDEN if says(ALREADY_BOOTSTRAPPED) => {
+                Some(Obstacle::AlreadyBootstrapped)
+            }
             StatusCode::FORBIDDEN if says(PERMISSION_DENIED) => Some(Obstacle::Denied),
             StatusCode::FORBIDDEN if body.trim_ascii() == UNKNOWN_TOKEN => {
                 Some(Obstacle::UnknownToken)

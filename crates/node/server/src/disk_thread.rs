@@ -166,12 +166,12 @@ fn log_event(event: LogEvent) {
         // data directory already reports which files are missing, and what to do.
         LogEvent::AppendWaits(Obstacle::Removed) => {}
         LogEvent::AppendWaits(Obstacle::ReadOnly) => tracing::error!(
-            "the disk of the data directory is read-only: no writes are accepted. Check the disk, \
-             and mount it writable again"
+            "the disk of the data directory is read-only: this server cannot store writes. Check \
+             the disk, and mount it writable again"
         ),
         LogEvent::AppendWaits(Obstacle::Full) => {
             tracing::error!(
-                "disk is full: no writes are accepted until there is space; free some space"
+                "disk is full: this server cannot store writes until you free some space"
             );
         }
         LogEvent::Space { is_low: true } => {

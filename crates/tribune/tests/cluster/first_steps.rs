@@ -325,3 +325,23 @@ fn a_tribune_variable_that_is_overridden_gets_a_warning() {
         );
     }
 }
+
+#[test]
+fn a_second_bootstrap_says_where_to_recover_a_lost_token() {
+    let agent = start_dev(r#"acl { enabled = true default_policy = "deny" }"#);
+    assert_eq!(run(&agent, "acl bootstrap").code, Some(0));
+
+    let errors = run(&agent, "acl bootstrap").errors;
+    assert!(errors.contains("If you have lost that token"), "{errors}");
+    assert!(!errors.contains(HOW_TO_PASS_A_TOKEN), "{errors}");
+}
+
+#[test]
+fn a_port_that_hangs_up_is_suspected_of_being_the_wrong_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("its address").to_string();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+
+    let errors = run_at(temp_dir().path(), &address, "members").errors;
+    assert!(errors.contains("HTTP port, 8500 by default"), "{errors}");
+}

@@ -197,6 +197,7 @@ fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
         "\nNo agent answers at 127.0.0.1:1.\n\
          To start one for a first try, run `tribune agent -dev`.\n\
          To use another agent, pass -http-addr=HOST:PORT or set CONSUL_HTTP_ADDR.\n\
+         By default, an agent accepts commands only from its own machine.\n\
          See {}\n",
         Page::GETTING_STARTED
     );
