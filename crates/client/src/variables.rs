@@ -6,8 +6,8 @@
 
 const CONSUL_PREFIX: &str = "CONSUL_";
 const TRIBUNE_PREFIX: &str = "TRIBUNE_";
-/// The two variables that supply a token. Their names are chosen together, because
-/// `TRIBUNE_HTTP_TOKEN_FILE` would otherwise win over `CONSUL_HTTP_TOKEN`.
+/// The two variables that supply a token. If either is set, both `TRIBUNE_*` forms are ignored.
+/// Otherwise `TRIBUNE_HTTP_TOKEN_FILE` would win over `CONSUL_HTTP_TOKEN`.
 const TOKEN_VARIABLES: [&str; 2] = ["CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
 
 /// Returns the name of the variable to read for `name`, which is either `name` or its `TRIBUNE_*`

@@ -32,8 +32,8 @@ paths:
         Envoy does not report calls. Neither does a built-in proxy that has lost contact with its
         agent or lacks a valid token. An agent has room in gossip to name 12 proxies that do not
         report. If it has more, all its proxies count as not reporting. Calls to a service that
-        does not report, or to another datacenter, are counted here only around errors, by
-        Tribune's built-in proxies on the calling side.
+        does not report, or to another datacenter, appear here only around the time of an
+        error, when Tribune's built-in proxy on the calling side sends its own counts.
 
         The leader holds the statistics in memory, so an election clears them.
       parameters:

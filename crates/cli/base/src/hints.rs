@@ -20,7 +20,7 @@ pub fn after_command(console: &mut Console, has_failed: bool) {
     let Some(obstacle) = raw::obstacle(client) else {
         return;
     };
-    // A command that has succeeded could do without the request that failed.
+    // After a success, only an empty list needs a hint, because ACLs may have hidden the results.
     if !has_failed && obstacle != Obstacle::EmptyUnderAcls {
         return;
     }
