@@ -1,8 +1,8 @@
 //! Support for the tests that generate the pages in `docs/reference` from the code.
 //!
-//! A test builds the text of its page, and passes it to `assert_up_to_date`. Explanations that are
-//! too long for an entry are written by hand in `docs/reference/details`, and `Details` finds the
-//! sections that an entry should link to.
+//! A test builds its page with `assemble_page`, and passes it to `assert_up_to_date`. Explanations
+//! that are too long for an entry are written by hand in `docs/reference/details`, and `Details`
+//! finds the sections that an entry should link to.
 
 #![expect(clippy::panic, reason = "these functions are the assertions of tests")]
 
@@ -18,13 +18,45 @@ pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference")
 }
 
-/// Returns the first lines of a generated Markdown page, which tell an editor where its text comes
-/// from. `source` is a path in the repository.
-pub fn notice(source: &str) -> String {
-    format!(
+/// Joins headings, paragraphs, lists and tables into a Markdown page, and skips empty blocks.
+///
+/// The page starts with a comment that tells an editor to change `source` instead, which is a place
+/// in the repository.
+pub fn assemble_page(source: &str, blocks: &[String]) -> String {
+    let notice = format!(
         "<!-- Generated from {source}. Edit that, and run `{UPDATE_VARIABLE}=1 cargo test \
-         reference`. -->\n\n"
-    )
+         reference`. -->"
+    );
+    let blocks: Vec<&str> = blocks
+        .iter()
+        .map(|block| block.trim_end())
+        .filter(|block| !block.is_empty())
+        .collect();
+    // A block may come from a file that Git has checked out with Windows line ends.
+    let text = blocks.join("\n\n").replace("\r\n", "\n");
+    format!("{notice}\n\n{text}\n")
+}
+
+/// Returns a list of links to the headings on the same page that have these titles.
+pub fn table_of_contents<'a>(titles: impl IntoIterator<Item = &'a str>) -> String {
+    let items: Vec<String> = titles
+        .into_iter()
+        .map(|title| format!("- [{title}](#{})", anchor(title)))
+        .collect();
+    items.join("\n")
+}
+
+/// Checks that the descriptions in `source` cover exactly the names that the program has.
+///
+/// # Panics
+/// If a name has no description, or if a described name does not exist.
+pub fn assert_same_names(source: &str, described: &BTreeSet<String>, actual: &BTreeSet<String>) {
+    let missing: Vec<&String> = actual.difference(described).collect();
+    let obsolete: Vec<&String> = described.difference(actual).collect();
+    assert!(
+        missing.is_empty() && obsolete.is_empty(),
+        "in {source}, add {missing:?} and remove {obsolete:?}"
+    );
 }
 
 /// Compares the file `name` in `docs/reference` with `generated`, or updates the file.
@@ -143,6 +175,29 @@ fn headings(page: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_has_one_empty_line_between_its_blocks() {
+        let blocks = [
+            "# Title\r\n\r\nText.\r\n".to_owned(),
+            String::new(),
+            table_of_contents(["Access control", "DNS"]),
+        ];
+        let page = assemble_page("a folder", &blocks);
+
+        let (notice, text) = page.split_once("\n\n").unwrap();
+        assert!(notice.starts_with("<!-- Generated from a folder."));
+        let expected = "# Title\n\nText.\n\n- [Access control](#access-control)\n- [DNS](#dns)\n";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    #[should_panic(expected = r#"in a folder, add ["new"] and remove ["old"]"#)]
+    fn different_names_are_reported_with_the_correction() {
+        let described = BTreeSet::from(["kept".to_owned(), "old".to_owned()]);
+        let actual = BTreeSet::from(["kept".to_owned(), "new".to_owned()]);
+        assert_same_names("a folder", &described, &actual);
+    }
 
     #[test]
     fn an_entry_links_to_the_sections_that_name_it() {

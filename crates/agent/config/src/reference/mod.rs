@@ -13,8 +13,8 @@ mod topics;
 use tribune_testkit::reference::{assert_anchors_are_unique, assert_up_to_date};
 
 use crate::environment::testing::Sandbox;
-use crate::keys_and_defaults::{is_block, rows};
-use crate::{parse_agent_args, validate};
+use crate::keys_and_defaults::{find, is_block, rows};
+use crate::{GossipPool, parse_agent_args, validate};
 
 #[test]
 fn the_page_is_up_to_date() {
@@ -41,6 +41,17 @@ fn every_group_contains_keys() {
 #[test]
 fn every_heading_has_its_own_anchor() {
     assert_anchors_are_unique(&page::generate());
+}
+
+#[test]
+fn the_default_port_of_each_gossip_pool_is_that_of_its_key() {
+    for (pool, key) in [
+        (GossipPool::Lan, "ports.serf_lan"),
+        (GossipPool::Wan, "ports.serf_wan"),
+    ] {
+        let row = find(key).unwrap();
+        assert_eq!(pool.default_port().to_string(), row.default, "{key}");
+    }
 }
 
 #[test]

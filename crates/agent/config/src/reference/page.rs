@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_testkit::reference::{Details, anchor, notice};
+use tribune_testkit::reference::{Details, anchor, assemble_page, table_of_contents};
 
 use super::entries::{self, Entry};
 use super::topics::{TOPICS, subject_of};
@@ -26,15 +26,19 @@ pub fn generate() -> String {
         details: Details::load(),
     };
 
-    // Git may have checked the introduction out with Windows line ends.
-    let introduction = INTRODUCTION.trim_end().replace("\r\n", "\n");
-    let mut paragraphs = vec![introduction, "## Topics".to_owned(), table_of_contents()];
+    let topic_titles = TOPICS.iter().map(|topic| topic.title);
+    let titles = topic_titles.chain([DEPRECATED_TITLE, IGNORED_TITLE, REFUSED_TITLE]);
+    let mut paragraphs = vec![
+        INTRODUCTION.to_owned(),
+        "## Topics".to_owned(),
+        table_of_contents(titles),
+    ];
     paragraphs.extend(topic_sections(&entries, &links));
     paragraphs.extend(deprecated_section(&links));
     paragraphs.extend(ignored_section());
     paragraphs.extend(refused_section(&links));
     let source = "keys_and_defaults/ and reference/ in crates/agent/config/src";
-    format!("{}{}\n", notice(source), paragraphs.join("\n\n"))
+    assemble_page(source, &paragraphs)
 }
 
 /// The places that the page can link to.
@@ -45,14 +49,15 @@ struct Links {
 }
 
 impl Links {
-    /// Turns the keys in backticks into links. `text` belongs to the key `owner`, and may name the
-    /// other keys of the same block without the block.
-    fn add_to(&self, text: &str, owner: &str) -> String {
+    /// Turns the keys in backticks into links. If `text` describes a key, that key is its `owner`.
+    /// The owner is not linked, and the other keys of its block may be named without the block.
+    fn add_to(&self, text: &str, owner: Option<&str>) -> String {
         let parts: Vec<&str> = text.split('`').collect();
         let mut linked = Vec::new();
         // The parts alternate between prose and code.
         for pair in parts.chunks(2) {
             match pair {
+                // Code after `[` is already the text of a link, and links cannot be nested.
                 [prose, code] if prose.ends_with('[') => linked.push(format!("{prose}`{code}`")),
                 [prose, code] => linked.push(format!("{prose}{}", self.code_span(code, owner))),
                 last => linked.push(last.concat()),
@@ -61,28 +66,19 @@ impl Links {
         linked.concat()
     }
 
-    fn code_span(&self, code: &str, owner: &str) -> String {
-        let sibling = match owner.rsplit_once('.') {
+    fn code_span(&self, code: &str, owner: Option<&str>) -> String {
+        let sibling = match owner.and_then(|key| key.rsplit_once('.')) {
             Some((block, _)) => format!("{block}.{code}"),
             None => code.to_owned(),
         };
         let target = [sibling.as_str(), code]
             .into_iter()
-            .find(|key| *key != owner && self.keys.contains(*key));
+            .find(|key| Some(*key) != owner && self.keys.contains(*key));
         match target {
             Some(key) => format!("[`{code}`](#{})", anchor(key)),
             None => format!("`{code}`"),
         }
     }
-}
-
-fn table_of_contents() -> String {
-    let titles = TOPICS.iter().map(|topic| topic.title);
-    let items: Vec<String> = titles
-        .chain([DEPRECATED_TITLE, IGNORED_TITLE, REFUSED_TITLE])
-        .map(|title| format!("- [{title}](#{})", anchor(title)))
-        .collect();
-    items.join("\n")
 }
 
 fn topic_sections(entries: &[Entry], links: &Links) -> Vec<String> {
@@ -110,14 +106,15 @@ fn topic_sections(entries: &[Entry], links: &Links) -> Vec<String> {
 }
 
 fn entry_paragraphs(entry: &Entry, links: &Links) -> Vec<String> {
+    let owner = Some(entry.key);
     let facts: Vec<String> = entry
         .facts
         .iter()
-        .map(|(label, value)| format!("**{label}:** {}", links.add_to(value, entry.key)))
+        .map(|(label, value)| format!("**{label}:** {}", links.add_to(value, owner)))
         .collect();
     let mut paragraphs = vec![
         format!("### `{}`", entry.key),
-        links.add_to(entry.doc, entry.key),
+        links.add_to(entry.doc, owner),
         facts.join(" · "),
     ];
     paragraphs.extend(links.details.links(entry.key));
@@ -134,7 +131,7 @@ fn deprecated_section(links: &Links) -> [String; 3] {
             Some(implied) => format!("`{new_key}`, and turn on `{implied}`"),
             None => format!("`{new_key}`"),
         };
-        let replacement = links.add_to(&replacement, row.key);
+        let replacement = links.add_to(&replacement, Some(row.key));
         table.push(format!("| {} | {replacement} |", key_with_flag(row)));
     }
     [
@@ -166,7 +163,7 @@ fn refused_section(links: &Links) -> [String; 5] {
     [
         format!("## {REFUSED_TITLE}"),
         "The agent does not start if one of these keys is turned on.".to_owned(),
-        links.add_to(&refused, REFUSED_TITLE),
+        links.add_to(&refused, None),
         "The following keys were removed from Consul long ago, and are errors in Tribune too."
             .to_owned(),
         table.join("\n"),

@@ -14,11 +14,14 @@ use tribune_api::agent::{CheckDefinition, CheckRegistration, ServiceDefinition};
 use tribune_api::schema::{Schema, Type};
 use tribune_balancer_core::limits::Limits;
 use tribune_file_sync::SyncSettings;
+use tribune_testkit::reference::assert_same_names;
 
 use super::blocks::inner_keys;
 use super::entries::is_inside;
 use crate::definitions::name_in_files;
 use crate::validation::load_balancers::BalancerConfig;
+
+const DESCRIPTIONS_FOLDER: &str = "crates/agent/config/src/reference/blocks";
 
 /// The blocks of a service whose keys have no entries, because they repeat those of another block
 /// or have no effect.
@@ -61,7 +64,7 @@ fn the_keys_in_the_config_of_a_proxy_are_described() {
     keys.extend(keys_of_struct(&bindings, source, "Binding"));
     keys.extend(Limits::time_names().map(|name| format!("{PROXY_CONFIG}.{name}_ms")));
     keys.extend(Limits::count_names().map(|name| format!("{PROXY_CONFIG}.{name}")));
-    assert_eq!(normalise(&described_keys(PROXY_CONFIG)), normalise(&keys));
+    assert_described_in_any_spelling(PROXY_CONFIG, &keys);
 }
 
 #[test]
@@ -90,10 +93,7 @@ fn the_keys_in_the_config_of_an_upstream_are_described() {
         let block = format!("{UPSTREAM_CONFIG}.{name}");
         keys.extend(keys_of_struct(&block, source, type_name));
     }
-    assert_eq!(
-        normalise(&described_keys(UPSTREAM_CONFIG)),
-        normalise(&keys)
-    );
+    assert_described_in_any_spelling(UPSTREAM_CONFIG, &keys);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn the_keys_of_the_ca_are_described() {
     let block = "connect.ca_config";
     let source = include_str!("../validation/certificates.rs");
     let accepted = keys_in_text(block, source, r#"\("(\w+)", (?:_|Some)"#);
-    assert_eq!(normalise(&described_keys(block)), normalise(&accepted));
+    assert_described_in_any_spelling(block, &accepted);
 }
 
 #[test]
@@ -171,13 +171,13 @@ fn described_keys(block: &str) -> BTreeSet<String> {
 }
 
 fn assert_described(block: &str, accepted: &BTreeSet<String>) {
-    let described = described_keys(block);
-    let missing: Vec<_> = accepted.difference(&described).collect();
-    let surplus: Vec<_> = described.difference(accepted).collect();
-    assert!(
-        missing.is_empty() && surplus.is_empty(),
-        "in reference/blocks, add {missing:?} and remove {surplus:?}"
-    );
+    assert_same_names(DESCRIPTIONS_FOLDER, &described_keys(block), accepted);
+}
+
+/// Like `assert_described`, for a block whose parser ignores case and underscores.
+fn assert_described_in_any_spelling(block: &str, accepted: &BTreeSet<String>) {
+    let described = normalise(&described_keys(block));
+    assert_same_names(DESCRIPTIONS_FOLDER, &described, &normalise(accepted));
 }
 
 /// Returns the full names of all keys inside `block`, whose value has the type `holds`.
@@ -214,7 +214,7 @@ fn keys_of_struct(block: &str, source: &str, type_name: &str) -> BTreeSet<String
     keys_in_text(block, fields, r#"pub \w+: .+ = "(\w+)""#)
 }
 
-/// Returns the keys as a parser sees them that ignores case and underscores.
+/// Lowercases the keys and removes underscores, as these parsers do.
 fn normalise(keys: &BTreeSet<String>) -> BTreeSet<String> {
     keys.iter()
         .map(|key| key.replace('_', "").to_lowercase())

@@ -3,7 +3,7 @@
 use tribune_cli_base::command::Api;
 use tribune_cli_base::{Command, Flag, Run, help};
 use tribune_command_line::command_table::{COMMANDS, GROUPS};
-use tribune_testkit::reference::{Details, anchor, notice};
+use tribune_testkit::reference::{Details, anchor, assemble_page};
 
 use super::markdown::{self, command_link};
 use super::{PROGRAM, is_within};
@@ -74,7 +74,7 @@ pub fn generate(details: &Details) -> String {
             }
         }
     }
-    notice("the help texts in crates/cli") + &blocks.join("\n\n") + "\n"
+    assemble_page("the help texts in crates/cli", &blocks)
 }
 
 /// Lists the top-level commands by task.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tribune_testkit::reference::{Details, anchor, notice};
+use tribune_testkit::reference::{Details, anchor, assemble_page, table_of_contents};
 
 use super::fields::{self, Field, one_line, type_name};
 use super::merge;
@@ -23,7 +23,7 @@ pub fn render(document: &Document) -> String {
         page.add_topic(topic, &endpoints);
     }
     page.add_objects();
-    notice("crates/agent/http-endpoints/openapi") + &page.blocks.join("\n\n") + "\n"
+    assemble_page("crates/agent/http-endpoints/openapi", &page.blocks)
 }
 
 struct Page<'a> {
@@ -34,12 +34,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds a block, unless it is empty.
-    fn add(&mut self, block: impl AsRef<str>) {
-        let block = block.as_ref().trim_end();
-        if !block.is_empty() {
-            self.blocks.push(block.to_owned());
-        }
+    fn add(&mut self, block: impl Into<String>) {
+        self.blocks.push(block.into());
     }
 
     fn add_common_parameters(&mut self) {
@@ -52,8 +48,8 @@ impl Page<'_> {
 
     fn add_contents(&mut self, topics: &[Topic]) {
         self.add("## Topics");
-        let link = |topic: &Topic| format!("- [{}](#{})\n", topic.name, anchor(&topic.name));
-        self.add(topics.iter().map(link).collect::<String>() + "- [Objects](#objects)");
+        let titles = topics.iter().map(|topic| topic.name.as_str());
+        self.add(table_of_contents(titles.chain(["Objects"])));
     }
 
     fn add_topic(&mut self, topic: &Topic, all_endpoints: &[Endpoint]) {
@@ -120,16 +116,18 @@ impl Page<'_> {
 
     fn add_response(&mut self, status: &str, response: &Payload) {
         let title = format!("Response {status}");
-        let Some(reference) = &response.reference else {
-            self.add_payload(&title, response);
-            return;
-        };
-        // The introduction explains the shared errors, unless the endpoint has more to say.
-        if !response.description.is_empty() {
-            self.add_payload(&title, response);
-        } else if !ERRORS_OF_ALL_ENDPOINTS.contains(&status) {
-            let shared = self.components.responses.find(reference.name()).unwrap();
-            self.add_payload(&title, shared);
+        match &response.reference {
+            // Only this endpoint has the response.
+            None => self.add_payload(&title, response),
+            // The response is shared, but the endpoint has its own description of it.
+            Some(_) if !response.description.is_empty() => self.add_payload(&title, response),
+            // The response is shared, and the introduction already explains it.
+            Some(_) if ERRORS_IN_INTRODUCTION.contains(&status) => {}
+            // Any other shared response is repeated for each endpoint that has it.
+            Some(reference) => {
+                let shared = self.components.responses.find(reference.name()).unwrap();
+                self.add_payload(&title, shared);
+            }
         }
     }
 
@@ -213,4 +211,5 @@ fn item(parameter: &Parameter) -> String {
     field.item()
 }
 
-const ERRORS_OF_ALL_ENDPOINTS: [&str; 6] = ["400", "401", "403", "413", "429", "500"];
+/// The statuses that an entry omits unless it has more to say than `introduction.md`.
+const ERRORS_IN_INTRODUCTION: [&str; 6] = ["400", "401", "403", "413", "429", "500"];

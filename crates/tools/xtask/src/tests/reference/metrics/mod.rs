@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use tribune_testkit::reference::{self, Details};
 
 use self::descriptions::GROUPS;
-use super::{join_blocks, link_to_section};
 
 const SOURCE: &str = "crates/tools/xtask/src/tests/reference/metrics";
 
@@ -54,12 +53,8 @@ impl MetricType {
 fn page() -> String {
     let details = Details::load();
     let mut blocks = vec![
-        reference::notice(SOURCE),
         include_str!("introduction.txt").to_owned(),
-        GROUPS
-            .iter()
-            .map(|group| link_to_section(group.title))
-            .collect(),
+        reference::table_of_contents(GROUPS.iter().map(|group| group.title)),
     ];
     for group in GROUPS {
         blocks.push(format!("## {}", group.title));
@@ -74,7 +69,7 @@ fn page() -> String {
             }
         }
     }
-    join_blocks(&blocks)
+    reference::assemble_page(SOURCE, &blocks)
 }
 
 fn table(metric: &Metric, prometheus_prefix: &str) -> String {
@@ -107,13 +102,6 @@ fn exactly_the_metrics_in_the_source_are_described() {
         assert!(described.insert(name.to_owned()), "{name} is there twice");
     }
 
-    let in_source = names::in_source();
-    let missing: Vec<&String> = in_source.difference(&described).collect();
-    assert!(
-        missing.is_empty(),
-        "describe {missing:?} in {SOURCE}/descriptions.rs. Add a string that is not a metric to \
-         NOT_METRICS instead"
-    );
-    let obsolete: Vec<&String> = described.difference(&in_source).collect();
-    assert!(obsolete.is_empty(), "the source has no {obsolete:?}");
+    let file = format!("{SOURCE}/descriptions.rs");
+    reference::assert_same_names(&file, &described, &names::in_source());
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use tribune_testkit::reference::{self, Details};
 
 use self::descriptions::GROUPS;
-use super::{join_blocks, link_to_section, read};
+use super::read;
 
 const SOURCE: &str = "crates/tools/xtask/src/tests/reference/problems";
 const KINDS_FILE: &str = "crates/core/diagnosis/src/report.rs";
@@ -53,12 +53,8 @@ impl Severity {
 fn page() -> String {
     let details = Details::load();
     let mut blocks = vec![
-        reference::notice(SOURCE),
         include_str!("introduction.txt").to_owned(),
-        GROUPS
-            .iter()
-            .map(|group| link_to_section(group.title))
-            .collect(),
+        reference::table_of_contents(GROUPS.iter().map(|group| group.title)),
     ];
     for group in GROUPS {
         blocks.push(format!("## {}", group.title));
@@ -74,7 +70,7 @@ fn page() -> String {
             blocks.extend(details.links(problem.kind));
         }
     }
-    join_blocks(&blocks)
+    reference::assemble_page(SOURCE, &blocks)
 }
 
 fn link_to_guide(path: &str) -> String {
@@ -109,12 +105,6 @@ fn exactly_the_kinds_in_the_source_are_described() {
         assert!(described.insert(kind.to_owned()), "{kind} is there twice");
     }
 
-    let in_source = kinds_in_source();
-    let missing: Vec<&String> = in_source.difference(&described).collect();
-    assert!(
-        missing.is_empty(),
-        "describe {missing:?} in {SOURCE}/descriptions.rs"
-    );
-    let obsolete: Vec<&String> = described.difference(&in_source).collect();
-    assert!(obsolete.is_empty(), "{KINDS_FILE} has no {obsolete:?}");
+    let file = format!("{SOURCE}/descriptions.rs");
+    reference::assert_same_names(&file, &described, &kinds_in_source());
 }
