@@ -3,6 +3,7 @@
 Generated requests are often refused, so they alone would leave most schemas untested.
 """
 
+from enum import IntEnum, auto
 from pathlib import Path
 
 import schemathesis
@@ -20,6 +21,17 @@ CHECKS = [
     checks.response_headers_conformance,
     checks.response_schema_conformance,
 ]
+
+
+class Phase(IntEnum):
+    """The order of the requests, in which none removes what a later one needs."""
+
+    READ = auto()
+    WRITE = auto()
+    REMOVE = auto()
+    # Deleting an auth method deletes its binding rules too.
+    REMOVE_AUTH_METHOD = auto()
+    RESTORE_SNAPSHOT = auto()
 
 
 def test_the_document_is_valid_openapi(document: Path) -> None:
@@ -44,20 +56,18 @@ def test_responses_to_valid_requests_match_the_document(
     assert not failures, "\n".join(failures)
 
 
-def phase(operation: schemathesis.APIOperation) -> int:
-    """Orders the operations so that no request removes what a later one needs."""
+def phase(operation: schemathesis.APIOperation) -> Phase:
     method = operation.method.upper()
     if method == "GET":
-        return 0
+        return Phase.READ
     if operation.path.startswith("/v1/snapshot"):
-        return 4
+        return Phase.RESTORE_SNAPSHOT
     if operation.label == "DELETE /v1/acl/auth-method/{name}":
-        # This deletes the method's binding rules too.
-        return 3
+        return Phase.REMOVE_AUTH_METHOD
     removals = ("/deregister", "/destroy", "/kv-purge")
     if method == "DELETE" or any(word in operation.path for word in removals):
-        return 2
-    return 1
+        return Phase.REMOVE
+    return Phase.WRITE
 
 
 def send(api: Api, operation: schemathesis.APIOperation, request: Request) -> str | None:

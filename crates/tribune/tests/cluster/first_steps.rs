@@ -44,8 +44,9 @@ fn start_dev(config: &str) -> Agent {
     command.start().expect("the agent starts")
 }
 
-#[test]
-fn a_command_that_needs_a_token_says_once_how_to_pass_one() {
+/// Starts an agent that denies by default, and waits until its management token `root` works.
+/// The key `a` then exists.
+fn start_dev_with_acls() -> Agent {
     let agent = start_dev(
         r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#,
     );
@@ -53,7 +54,12 @@ fn a_command_that_needs_a_token_says_once_how_to_pass_one() {
         Ok(run(&agent, "kv put -token=root a 1").code)
     })
     .expect("a write");
+    agent
+}
 
+#[test]
+fn a_command_that_needs_a_token_says_once_how_to_pass_one() {
+    let agent = start_dev_with_acls();
     for (line, code) in [
         ("members", 2),
         ("catalog services", 0),
@@ -80,14 +86,7 @@ fn a_command_that_needs_a_token_says_once_how_to_pass_one() {
 
 #[test]
 fn a_token_that_the_cluster_does_not_know_gets_a_hint() {
-    let agent = start_dev(
-        r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#,
-    );
-    wait_until_equal("the first token", &Some(0), || {
-        Ok(run(&agent, "kv put -token=root a 1").code)
-    })
-    .expect("a write");
-
+    let agent = start_dev_with_acls();
     let hint = "SecretID, not its AccessorID, and check CONSUL_HTTP_TOKEN.";
     for line in ["kv put -token=wrong a 2", "members -token=wrong"] {
         let ran = run(&agent, line);

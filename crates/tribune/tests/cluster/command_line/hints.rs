@@ -30,6 +30,7 @@ fn the_hint_names_the_flag_that_gave_the_address() {
 #[test]
 fn setup_warns_when_the_number_of_servers_becomes_even() {
     let directory = tempfile::tempdir().unwrap();
+    // The runs share a directory, so the servers accumulate: there are 2, 2, 3, 4 and then 3.
     for (flag, warning) in [
         ("-servers=a,b", Some("with 2 servers, the cluster stops")),
         ("-servers=a,b", None),
