@@ -412,9 +412,11 @@ impl LanPool {
         let (agent, reason) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
         let advice = if is_datacenter_mismatch(&reason) {
-            ". All agents of a pool need the same datacenter: correct it, or retry_join"
+            ". All agents of a pool need the same datacenter: correct it, or retry_join".to_owned()
+        } else if let Some(advice) = GossipPool::Lan.port_advice(&agent) {
+            format!("; {advice}")
         } else {
-            ""
+            String::new()
         };
         is_alone.then(|| format!("this agent cannot join {agent}: {reason}{advice}"))
     }
