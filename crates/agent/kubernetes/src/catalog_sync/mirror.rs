@@ -58,7 +58,7 @@ impl<'a, T: Object> Mirror<'a, T> {
     /// even if the very first request is denied. Use it for objects that are first needed when the
     /// catalog sync is already running, so that a missing permission does not stop the sync.
     ///
-    /// It never returns. The return type is that of `follow_from`, which does the work.
+    /// This function never returns. Its return type comes from `follow_from`, which does the work.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
         self.follow_from(kubernetes, Progress::StartingLate).await
     }

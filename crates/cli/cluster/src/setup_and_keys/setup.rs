@@ -201,7 +201,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // gossip key or the primary datacenter has changed.
     let has_other_changes = has_new_key || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
-        console.print(&summary(console, &out, &changes, management_token));
+        console.print(&summary(
+            console.program(),
+            &out,
+            &changes,
+            management_token,
+        ));
     }
     console.print(&setup_primary::advice(
         console.program(),
@@ -466,7 +471,7 @@ fn change_gossip_key(
 
 /// Lists the changed directories, and tells the operator what to do with them.
 fn summary(
-    console: &Console,
+    program: &str,
     out: &Folder,
     changes: &[ChangedFolder],
     management_token: Option<Uuid>,
@@ -475,7 +480,6 @@ fn summary(
         return "Nothing to do: no server is new, and no certificate expires within 60 days.\n"
             .to_owned();
     }
-    let program = console.program();
     let has_change = |change: Change| changes.iter().any(|folder| folder.change == change);
     let mut rows = Vec::new();
     for folder in changes {
