@@ -31,6 +31,7 @@ use tribune_config::{
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::audit_lines::sessions::audit_session_ends;
+use tribune_http_api::outcome_reports::report_own;
 use tribune_http_api::silent_proxies::announce_silent_proxies;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_http_endpoints::{ROUTES, event};
@@ -480,7 +481,7 @@ impl Agent {
             config.clone(),
             clusters,
             access,
-            &registry,
+            (&registry, &handle.api().monitoring.outcomes),
             shutdown,
             executor,
         )
@@ -560,6 +561,8 @@ fn spawn_announcers(
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
+    let api = handle.api();
+    spawn_until(shutdown, tasks, async move { report_own(&api).await });
     spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
     // Sets a gossip tag while a client agent cannot reach any server that is alive.
     let cut_off = configured_services::cut_off::announce(handle.api());

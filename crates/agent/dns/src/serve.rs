@@ -32,6 +32,7 @@ use tribune_config::RuntimeConfig;
 use tribune_metrics::Registry;
 use tribune_os::net::tcp::is_client_gone;
 use tribune_os::net::udp::AnsweringSocket;
+use tribune_reporting::Outcomes;
 
 use super::record_sets::RecordSets;
 use super::responder::{Responder, UnansweredRequest};
@@ -61,7 +62,7 @@ pub async fn open(
     config: Arc<RuntimeConfig>,
     (cluster, federation): (Arc<dyn Cluster>, Arc<Federation>),
     access: Arc<AgentAccess>,
-    registry: &Registry,
+    (registry, _outcomes): (&Registry, &Outcomes),
     shutdown: &CancellationToken,
     (threads, tasks): (&Handle, &mut JoinSet<()>),
 ) -> Result<watch::Sender<Arc<RuntimeConfig>>, Failure> {

@@ -22,6 +22,7 @@ pub mod filter;
 pub mod lookup;
 pub mod meta;
 pub mod options;
+pub mod outcome_reports;
 pub mod read_both;
 pub mod relay;
 pub mod route;

@@ -122,6 +122,7 @@ routes! {
     "/v1/status/connection" Quick [GET: Open => status::connection],
     "/v1/status/ready" Quick [GET: Open => status::ready],
     "/v1/status/problems" Quick [GET: Rows(Service) => status::problems::list],
+    "/v1/status/activity" Quick [GET: Rows(Service) => status::activity::list],
     "/v1/feed" Long [GET: Rows(Service) => feed::stream],
     "/v1/list/services" Long [GET: Rows(Service) => list::services],
     "/v1/list/known-services" Long [GET: Rows(Service) => list::known_services],

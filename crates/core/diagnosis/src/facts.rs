@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_mesh_model::intention::Verdict;
+use tribune_outcomes::KnownReport;
 use tribune_state::catalog::CheckRow;
 use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::push::HeldReport;
@@ -28,6 +29,17 @@ pub struct Facts {
     pub agents: Vec<RunningAgent>,
     pub federation: FederationFacts,
     pub consul: ConsulFacts,
+    pub outcomes: OutcomeFacts,
+}
+
+/// What agents and balancers have reported about their requests and jobs.
+#[derive(Clone, Debug, Default)]
+pub struct OutcomeFacts {
+    pub reports: Vec<KnownReport>,
+    /// Why the leader could not be asked this time. The reports are then from an earlier time.
+    pub not_fetched: Option<UncheckedReason>,
+    /// True if the leader had no room for some reports.
+    pub is_incomplete: bool,
 }
 
 /// Consul's agents in the gossip pool. They are not among the running agents.

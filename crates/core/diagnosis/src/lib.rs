@@ -26,6 +26,7 @@ mod servers;
 mod unchecked;
 mod upkeep;
 mod viewer;
+mod visible_reports;
 mod wording;
 
 use tribune_ordering::Order;
@@ -41,6 +42,7 @@ pub use self::history::History;
 pub use self::old_servers::{FailingRows, of_old_servers};
 use self::report::{Diagnosis, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason};
 pub use self::viewer::{Audience, Viewer};
+pub use self::visible_reports::visible_reports;
 
 /// The most problems of one kind, and of all kinds. The others are only counted.
 pub const PROBLEMS_OF_KIND_MAX: usize = 100;

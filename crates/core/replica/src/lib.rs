@@ -62,8 +62,8 @@ pub use self::message::{
 pub use self::no_leader::NoLeaderCause;
 pub use self::replica::{Replica, recovery};
 pub use self::request_types::{
-    Election, ElectionCause, HandOver, LeaderWork, MemberStatus, RequestId, Signal, SignalOutcome,
-    TokenReports, relay,
+    Election, ElectionCause, HandOver, HeldOutcomes, LeaderWork, MemberStatus, OutcomeReport,
+    RequestId, Signal, SignalOutcome, TokenReports, relay,
 };
 pub use crate::foreign_servers::Refusal;
 pub use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};

@@ -122,8 +122,11 @@ pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 /// deletions to the other secondaries, so that they delete the intentions too.
 pub const LEVEL_ADOPTED_DELETIONS: Level = Level(20);
 
+/// From this version on, the leader collects the agents' reports of outcomes, and tells its time.
+pub const LEVEL_OUTCOMES: Level = Level(21);
+
 /// The newest version of the log format that this build of Tribune supports.
-pub const LEVEL_MAX: Level = LEVEL_ADOPTED_DELETIONS;
+pub const LEVEL_MAX: Level = LEVEL_OUTCOMES;
 
 /// The error for data that a newer Tribune has written in a format version that this build does not
 /// support.

@@ -197,6 +197,7 @@ fn request_kind(call: &ServerCall) -> RequestKind {
         ServerCall::Datacenters
         | ServerCall::NameConflicts
         | ServerCall::Diagnose(_)
+        | ServerCall::Activities(_)
         | ServerCall::Mode(None)
         | ServerCall::Replication
         | ServerCall::ClusterTrend

@@ -110,6 +110,8 @@ pub enum ServerCall {
     ///
     /// The query runs as a stale read, so this call needs no leader.
     ExecuteForProxy(Box<Execute>),
+    /// Asks for the reports of outcomes that the server knows. This call needs no leader.
+    Activities(Audience),
 }
 
 /// The result of a `ServerCall`.
@@ -158,6 +160,8 @@ pub enum CallOutcome {
     /// Unlike this enum's binary encoding, JSON can gain fields without a new `ServerCall` variant.
     Diagnosis(Bytes),
     Mode(Box<ModeReport>),
+    /// The answer to `ServerCall::Activities`, as the JSON of an `ActivityList`.
+    Activities(Bytes),
 }
 
 /// A call about the rows that datacenters copy from each other.

@@ -11,6 +11,7 @@ use tribune_log::Log;
 use tribune_log::audit::AuditLog;
 use tribune_membership::LanPool;
 use tribune_membership::wan_pool::WanPool;
+use tribune_reporting::Outcomes;
 use tribune_telemetry::Telemetry;
 
 use super::balancers::Observers;
@@ -85,6 +86,8 @@ pub struct Security {
 pub struct Monitoring {
     pub log: Log,
     pub telemetry: Arc<Telemetry>,
+    /// What has recently happened to the agent's requests and jobs.
+    pub outcomes: Outcomes,
     pub load_balancers: Observers,
     pub xds: XdsClients,
     /// The gRPC addresses on which the agent listens. The cell is unset while the agent starts.
@@ -100,6 +103,7 @@ impl Monitoring {
         Monitoring {
             log,
             telemetry: telemetry.into(),
+            outcomes: Outcomes::default(),
             load_balancers,
             xds,
             grpc_addresses: Arc::default(),

@@ -1,6 +1,7 @@
 //! `/v1/status/`: the leader and the voters as this server knows them. These routes answer without
 //! a leader, and have no index.
 
+pub mod activity;
 pub mod problems;
 
 use std::sync::Arc;

@@ -182,7 +182,7 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
 /// The server must not reveal data that this agent's `block_endpoints` setting hides. And if this
 /// agent is in another datacenter than the server, the commands that the server suggests to the
 /// operator must name the server's datacenter.
-fn audience(api: &Api) -> Audience {
+pub(super) fn audience(api: &Api) -> Audience {
     let blocks_any = |paths: &[&str]| {
         paths
             .iter()

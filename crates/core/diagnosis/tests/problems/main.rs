@@ -185,6 +185,7 @@ impl World {
             agents: self.agents.clone(),
             federation: self.federation.clone(),
             consul: self.consul.clone(),
+            outcomes: Default::default(),
         };
         self.history.observe(&facts);
         let diagnosis = diagnose(&facts, &self.history, viewer);

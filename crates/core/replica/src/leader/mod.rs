@@ -17,6 +17,7 @@ pub(crate) mod coordinates;
 pub(crate) mod disk_space;
 pub(crate) mod leave;
 pub(crate) mod node_reconciliation;
+mod outcome_reports;
 pub(crate) mod proposals;
 pub(crate) mod pushes;
 pub(crate) mod registration;
@@ -346,6 +347,8 @@ pub(crate) struct LeaderState {
     pub relays: relay::Relays,
     /// The call statistics of the mesh.
     pub traffic: traffic::Traffic,
+    /// What has recently failed in agents and balancers.
+    pub outcomes: outcome_reports::OutcomeReports,
     /// Tracks the nodes that sync KV keys to local files: which version of the keys each node has,
     /// and the timers of changes that are rolled out to the nodes in stages.
     pub pushes: pushes::Pushes,
@@ -368,6 +371,7 @@ impl LeaderState {
     pub fn reset(&mut self, now: Duration, view: &View) {
         *self = LeaderState {
             traffic: traffic::Traffic::new(now),
+            outcomes: outcome_reports::OutcomeReports::new(now),
             ..LeaderState::default()
         };
         self.mode = view.mode();

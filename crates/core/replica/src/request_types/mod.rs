@@ -2,6 +2,7 @@
 //! the code that answers requests all use these types, so this module imports none of them.
 
 mod error;
+pub(crate) mod outcomes;
 pub(crate) mod priority;
 pub mod relay;
 mod signal;
@@ -14,6 +15,7 @@ use tribune_positional::DeserializePositional;
 use tribune_state::{Caller, Command, Index, Source, Stamp};
 
 pub use self::error::ClusterError;
+pub use self::outcomes::{HeldOutcomes, OutcomeReport};
 pub use self::priority::Priority;
 pub use self::signal::{
     Election, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome, TokenReports,

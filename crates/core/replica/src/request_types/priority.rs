@@ -66,7 +66,7 @@ impl Priority {
     /// Returns the priority of a `Signal`, which is a request that the leader handles in memory,
     /// without a log entry.
     ///
-    /// Requests about statistics, and requests that fetch the agents' reports, get the lowest
+    /// Requests about statistics, and most requests that fetch the agents' reports, get the lowest
     /// priority. Storing a coordinate or another kind of report gets the priority of a write.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
@@ -81,9 +81,15 @@ impl Priority {
             | Signal::ReportCalls(_)
             | Signal::AskForTokens
             | Signal::TokenReports
+            | Signal::Time
             | Signal::Tokens => Priority::List,
-            Signal::Coordinate(_) | Signal::Report(_) | Signal::ReportTokens(..) => Priority::Write,
-            Signal::Members { .. } | Signal::Relay(_) | Signal::Election => Priority::Read,
+            Signal::Coordinate(_)
+            | Signal::Report(_)
+            | Signal::ReportTokens(..)
+            | Signal::ReportOutcomes(_) => Priority::Write,
+            Signal::Members { .. } | Signal::Relay(_) | Signal::Election | Signal::Outcomes => {
+                Priority::Read
+            }
         }
     }
 

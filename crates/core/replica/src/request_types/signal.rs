@@ -1,11 +1,12 @@
 //! *Signals*, and their outcomes. A signal is a request about data that only the leader holds in
 //! memory, such as the timers of sessions or the reports of agents. It needs no entry in the log.
 //!
-//! Agents store four kinds of report, which other signals read:
+//! Agents store five kinds of report, which other signals read:
 //! - synced keys: `Report`, read by `Reports` and `Failures`;
 //! - tokens in use: `ReportTokens`, read by `Tokens` and `TokenReports`;
 //! - used permissions: `ReportUsage`, read by `Usage`;
-//! - calls in the mesh: `ReportTraffic` and `ReportCalls`, read by `Traffic` and `Calls`.
+//! - calls in the mesh: `ReportTraffic` and `ReportCalls`, read by `Traffic` and `Calls`;
+//! - what fails in agents and balancers: `ReportOutcomes`, read by `Outcomes`.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -13,13 +14,14 @@ use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::cluster_settings::ServerRow;
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::level::{
-    LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_RELAY,
-    LEVEL_SAFETY, Level,
+    LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_OUTCOMES,
+    LEVEL_RELAY, LEVEL_SAFETY, Level,
 };
 use tribune_state::mesh_traffic::{CallReport, Calls, PairList, PairSelection};
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::{Key, NodeName, SessionId};
 
+use super::outcomes::{HeldOutcomes, OutcomeReport};
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 
 /// A request that changes or reads data which only the leader holds in memory.
@@ -91,6 +93,12 @@ pub enum Signal {
     /// Returns statistics on the calls between services: counts, latencies, how they changed over
     /// time, and which pairs of services are failing. This is a more detailed form of `Traffic`.
     Calls(PairSelection),
+    /// Stores the report of what has recently failed in an agent or a balancer.
+    ReportOutcomes(Box<OutcomeReport>),
+    /// Returns the reports that `ReportOutcomes` has stored.
+    Outcomes,
+    /// Returns the time by the leader's wall clock.
+    Time,
 }
 
 impl Signal {
@@ -111,6 +119,7 @@ impl Signal {
             // version of the data format as the lock features that `LEVEL_LOCKS` is named after.
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
             Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
+            Signal::ReportOutcomes(_) | Signal::Outcomes | Signal::Time => LEVEL_OUTCOMES,
         }
     }
 
@@ -122,6 +131,11 @@ impl Signal {
             // removed from their answers.
             Signal::Failures | Signal::Traffic => return None,
             Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
+            // An agent must be able to report that its token has stopped working. Like gossip,
+            // these requests are open to every member of the cluster.
+            Signal::ReportOutcomes(_) | Signal::Time => return None,
+            // The reports are not filtered here, so only servers are meant to read them.
+            Signal::Outcomes => Resource::Acl.write(""),
             Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),
             Signal::ReportCalls(report) => Resource::Service.write(&report.service),
             Signal::ReportTraffic(service, _) => Resource::Service.write(service),
@@ -152,6 +166,7 @@ pub enum SignalOutcome {
     /// - `SessionRenew`: the session does not exist, or is about to be destroyed.
     /// - `TransferLeadership`: no server can take over the leadership.
     /// - `Relay::Answer`: the leader no longer holds the request, or the answer is too large.
+    /// - `ReportOutcomes`: the leader has no room for the report.
     /// - `Report` of a node's synced KV keys: the leader wants another report soon, for example
     ///   because it could not store this one. That is not an error.
     NotFound,
@@ -177,6 +192,9 @@ pub enum SignalOutcome {
     TokenReports(TokenReports),
     /// The call statistics of the selected pairs of a calling and a called service.
     Calls(Box<PairList>),
+    Outcomes(HeldOutcomes),
+    /// The time by the leader's wall clock, in milliseconds since 1970.
+    Time(u64),
 }
 
 /// The ACL tokens that agents have told the leader they use, and the agents that have yet to tell

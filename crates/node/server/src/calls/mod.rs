@@ -157,6 +157,10 @@ pub(super) async fn call(
         ServerCall::Diagnose(audience) => diagnosis::answer(server, audience, permissions.await?)
             .await
             .map(CallOutcome::Diagnosis),
+        ServerCall::Activities(audience) => {
+            let json = diagnosis::activities(server, audience, &permissions.await?).await?;
+            Ok(CallOutcome::Activities(json))
+        }
         ServerCall::Mode(change) => mode::call(server, change, caller).await,
         ServerCall::ForceMode(change) => mode::force(server, change, caller).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,

@@ -265,6 +265,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("core/mesh-control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),
+    ("core/outcomes", &["serde", "serde_json"]),
     ("core/positional", &["serde"]),
     ("core/positional-derive", &["proc-macro2", "quote", "syn"]),
     ("core/send-sync", &["proc-macro2", "quote", "syn"]),

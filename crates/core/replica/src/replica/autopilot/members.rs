@@ -16,6 +16,7 @@ use tribune_state::cluster_settings::{LeaveReason, ServerRow, SystemCommand};
 use tribune_state::level::Level;
 use tribune_state::{Caller, Command, View};
 
+use crate::clock::whole_ms;
 use crate::consensus::NO_LEADER;
 use crate::consensus::members::{MemberChange, Members};
 use crate::disk_health::DiskHealth;
@@ -446,10 +447,6 @@ fn member_status(replica: &ReplicaState, id: u64) -> Option<MemberStatus> {
         silence_ms: whole_ms(now.saturating_sub(contact_at.unwrap_or_default())),
         stable_ms: stable_time.map(whole_ms),
     })
-}
-
-fn whole_ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Makes a new leader's first writes, in the same order as Consul: any initial cluster settings

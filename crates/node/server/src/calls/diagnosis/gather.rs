@@ -1,6 +1,6 @@
 //! Collects the facts from which the crate `tribune_diagnosis` derives a cluster's problems.
 //!
-//! First `leader_facts` asks the leader for what only it knows. Then `facts` adds what this server
+//! First `from_leader` asks the leader for what only it knows. Then `facts` adds what this server
 //! knows from its state and its gossip pools.
 //!
 //! The fact `calls` and the module `service_calls` are about failing calls between services. They
@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tribune_api::operator::mode::ModeServer;
 use tribune_base::clock::{now_s, wall_ms};
-use tribune_cluster::{ClusterError, ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
+use tribune_cluster::{ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
 use tribune_diagnosis::facts::{
-    ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, RunningAgent,
-    ServerHealth,
+    ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, OutcomeFacts,
+    RunningAgent, ServerHealth,
 };
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
@@ -31,17 +31,16 @@ use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_replica::cluster_identity::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
+use tribune_state::View;
 use tribune_state::mesh_traffic::PairSelection;
-use tribune_state::{Caller, View};
 
+use super::ask::ask;
+use super::reports::{self, Fetched};
 use super::state::{NotableChecks, lock};
 use super::{calls as service_calls, probes};
 use crate::calls::mode;
 use crate::{Server, federation_driver, mesh};
 
-/// How long a diagnosis of the cluster waits for the leader's answer. With the default Raft timing,
-/// the followers normally replace a leader that stays silent for this long.
-const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a diagnosis of the cluster waits for a leader to be elected. This allows for a second
 /// attempt after a split vote.
 const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
@@ -49,15 +48,17 @@ const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// Gathers the facts for a diagnosis that only the leader has. If there is no leader, waits briefly
 /// for one, so that a normal election is not reported as a problem. Does not wait if the previous
 /// diagnosis found no leader either (`was_leaderless`).
-pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> LeaderFacts {
-    let facts = current_leader_facts(server).await;
+pub(super) async fn from_leader(server: &Server, was_leaderless: bool) -> (LeaderFacts, Fetched) {
+    let ask_for_all =
+        || async { tokio::join!(current_leader_facts(server), reports::fetch(server)) };
+    let (facts, reports) = ask_for_all().await;
     let has_leader = facts.absence.is_none();
     if has_leader || was_leaderless {
-        return facts;
+        return (facts, reports);
     }
-    // Ignore a timeout. If there is still no leader, `current_leader_facts` below reports that.
+    // Ignore a timeout. If there is still no leader, `current_leader_facts` reports that.
     drop(timeout(ELECTION_WAIT_MAX, server.await_writable()).await);
-    current_leader_facts(server).await
+    ask_for_all().await
 }
 
 async fn current_leader_facts(server: &Server) -> LeaderFacts {
@@ -122,18 +123,6 @@ fn update_clock_offset(server: &Server, request_span_s: &RangeInclusive<i64>, le
     }
 }
 
-/// Asks the leader for data that only it holds. The error says why there is no answer.
-async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
-    // Unlike `Server::signal`, `signal_here` does not count the request in the metrics. Those
-    // should count only the requests of clients.
-    let outcome = Box::pin(server.signal_here(signal, Caller::Server));
-    match timeout(LEADER_WAIT_MAX, outcome).await {
-        Ok(Ok(outcome)) => Ok(outcome),
-        Ok(Err(ClusterError::UnknownRequest)) => Err(UncheckedReason::OldServers),
-        Ok(Err(_)) | Err(_) => Err(UncheckedReason::LeaderSilent),
-    }
-}
-
 fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
     let newest_index = members.iter().map(|member| member.last).max().unwrap_or(0);
     members
@@ -150,7 +139,12 @@ fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
 
 /// Gathers all the data from which the cluster's problems are diagnosed. This may visit every check
 /// and every agent, so call it on a thread that may block.
-pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableChecks) -> Facts {
+pub(super) fn facts(
+    server: &Server,
+    leader: LeaderFacts,
+    outcomes: OutcomeFacts,
+    checks: &mut NotableChecks,
+) -> Facts {
     let view = server.view();
     let role = server.shared.role();
     let now_ms = wall_ms();
@@ -175,6 +169,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
         failed_rollouts: failed_rollouts(&view, now_ms),
         decisions: decisions.unwrap_or_default(),
         leader,
+        outcomes,
         agents: agents(server, &view),
         federation: federation(server),
         consul: ConsulFacts {

@@ -6,9 +6,11 @@
 //! a whole round, so callers that arrive meanwhile wait for that round instead of starting another.
 //! A round never waits for another datacenter, and only briefly for the leader.
 
+mod ask;
 mod calls;
 mod gather;
 mod probes;
+mod reports;
 pub(super) mod state;
 
 use std::sync::{Arc, Mutex};
@@ -20,8 +22,9 @@ use tribune_base::clock::wall_ms;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::ClusterError;
 use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
-use tribune_diagnosis::{Audience, Terms, Viewer, diagnose};
+use tribune_diagnosis::{Audience, Terms, Viewer, diagnose, visible_reports};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_outcomes::ActivityList;
 use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
 
@@ -72,6 +75,25 @@ pub(super) async fn answer(
         .map_err(|_| ClusterError::Stopping)
 }
 
+/// Returns the reports of outcomes that a caller with these permissions may see, as JSON.
+pub(super) async fn activities(
+    server: &Server,
+    audience: Audience,
+    permissions: &Permissions,
+) -> Result<Bytes, ClusterError> {
+    let round = fresh_round(server).await?;
+    let outcomes = &round.facts.outcomes;
+    let viewer = Viewer {
+        permissions,
+        audience,
+    };
+    let list = ActivityList {
+        reports: visible_reports(&outcomes.reports, viewer),
+        is_complete: outcomes.not_fetched.is_none() && !outcomes.is_incomplete,
+    };
+    Ok(serde_json::to_vec(&list).unwrap_or_default().into())
+}
+
 /// Returns the facts about the cluster's health that were last gathered, if they are still fresh.
 /// Otherwise gathers them again.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
@@ -88,7 +110,7 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let term_before = server.shared.role().term;
     // If there is no leader, this waits briefly for one, so that a normal election is not reported
     // as a problem. It skips the wait if the previous diagnosis already found no leader.
-    let mut leader_facts = gather::leader_facts(server, memory.was_leaderless).await;
+    let (mut leader_facts, held_reports) = gather::from_leader(server, memory.was_leaderless).await;
     let terms = Terms {
         before: term_before,
         after: server.shared.role().term,
@@ -102,12 +124,14 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let was_leaderless = leader_facts.absence.is_some();
 
     let server = server.clone();
-    // The blocking task must own its data, so it updates copies of the cached health checks and of
-    // the history. The copies replace the originals in `memory` once the round is complete.
+    // The blocking task must own its data, so it updates copies of the cached health checks, the
+    // history and the board. The copies replace the originals in `memory` once the round is complete.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
+    let mut board = memory.board.clone();
     let work = move || {
-        let facts = gather::facts(&server, leader_facts, &mut checks);
+        let outcomes = reports::update(&server, &mut board, held_reports);
+        let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
         Arc::make_mut(&mut history).observe(&facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
         diagnosis_state(&server)
@@ -121,9 +145,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
             history,
             answers: Mutex::default(),
         };
-        (round, checks)
+        (round, checks, board)
     };
-    let (round, checks) = spawn_blocking(work)
+    let (round, checks, board) = spawn_blocking(work)
         .await
         .map_err(|_| ClusterError::Stopping)?;
     let round = Arc::new(round);
@@ -131,6 +155,7 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         round: Some(round.clone()),
         history: round.history.clone(),
         checks,
+        board,
         handover: std::mem::take(&mut memory.handover),
         was_leaderless,
     };

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tribune_diagnosis::facts::{Facts, Probe};
 use tribune_diagnosis::report::Diagnosis;
 use tribune_diagnosis::{Audience, Handover, History};
+use tribune_outcomes::Board;
 use tribune_sorted::SortedMap;
 use tribune_state::Index;
 use tribune_state::acl::PermissionsId;
@@ -64,6 +65,8 @@ pub(super) struct Memory {
     /// datacenter recovered.
     pub history: Arc<History>,
     pub checks: NotableChecks,
+    /// The reports of outcomes from agents and balancers.
+    pub board: Board,
     /// Some problems, such as failing calls between services, are tracked only in the leader's
     /// memory, and this server fetches them for each diagnosis. This field remembers them, so that
     /// they can still be shown after an election, until the new leader has had time to learn of

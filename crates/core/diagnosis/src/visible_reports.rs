@@ -1,0 +1,41 @@
+//! Decides which parts of the reports of outcomes a viewer may see.
+
+use std::sync::Arc;
+
+use tribune_outcomes::{Activity, KnownReport, Report};
+use tribune_state::acl::Resource;
+
+use crate::viewer::Viewer;
+
+/// Returns the reports of the nodes that `viewer` may read. An activity of a service also needs
+/// read access to that service. All others need `operator:read`, because their errors name paths
+/// and addresses of the machine.
+pub fn visible_reports(reports: &[KnownReport], viewer: Viewer<'_>) -> Vec<KnownReport> {
+    let filter = viewer.filter();
+    let is_visible = |activity: &Activity| {
+        if activity.service.is_empty() {
+            viewer.is_operator()
+        } else {
+            !viewer.audience.blocks_catalog && filter.shows(Resource::Service, &activity.service)
+        }
+    };
+    let mut visible = Vec::new();
+    for known in reports {
+        if !filter.shows(Resource::Node, &known.report.reporter.node) {
+            continue;
+        }
+        let mut report = Report::clone(&known.report);
+        report.activities.retain(|row| is_visible(&row.activity));
+        if !viewer.is_operator() {
+            report.balancers.clear();
+            report.omitted = 0;
+        }
+        if !report.activities.is_empty() || !report.balancers.is_empty() {
+            visible.push(KnownReport {
+                report: Arc::new(report),
+                ..known.clone()
+            });
+        }
+    }
+    visible
+}

@@ -1,0 +1,122 @@
+//! Names the things whose outcomes are counted.
+
+use serde::{Deserialize, Serialize};
+
+/// One thing that a part of Tribune does again and again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Activity {
+    pub part: Part,
+    /// The service that suffers if the activity fails. It is empty if the whole node suffers. Only
+    /// a token that may read this service sees the activity.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
+    /// Tells the activity from others of the same part and service. See each [`Part`].
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+}
+
+impl Activity {
+    pub fn of(part: Part) -> Activity {
+        Activity {
+            part,
+            ..Activity::default()
+        }
+    }
+
+    #[must_use]
+    pub fn for_service(self, service: &str) -> Activity {
+        Activity {
+            service: service.to_owned(),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn named(self, name: &str) -> Activity {
+        Activity {
+            name: name.to_owned(),
+            ..self
+        }
+    }
+}
+
+/// A part of Tribune that either serves requests or runs a background job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Part {
+    /// DNS lookups of one service, or of anything else if the service is empty.
+    Dns,
+    /// DNS questions that are passed on to the recursors.
+    DnsForwarding,
+    /// Requests to the HTTP API.
+    HttpApi,
+    /// Requests to the HTTP API that access control refuses. Only failures are counted, so that one
+    /// refused program is noticed among many that work.
+    ApiAccess,
+    /// Requests or connections that a load balancer passes on. The name is that of the route, or
+    /// the balancer's address if it has no routes.
+    Route,
+    /// Calls from a mesh proxy to the service. The name is that of the calling service.
+    MeshCalls,
+    /// Requests that a server answers for one of Consul's agents. The name is that agent's node.
+    ConsulAgent,
+
+    /// The job that tests whether a port can be reached. The name is the listener's address.
+    Listener,
+    /// The job that writes an agent's services and checks to the catalog.
+    AntiEntropy,
+    /// The job that runs health checks. It fails if it cannot run one, not if a check is critical.
+    Checks,
+    /// The job that keeps a client agent connected to a server.
+    ServerConnection,
+    /// The job that joins a gossip pool.
+    Join,
+    /// Writes to the data directory, or to the file that is named.
+    Disk,
+    /// The job that compares this machine's clock with the leader's.
+    Clock,
+    /// The job that reloads the configuration.
+    Reload,
+    /// The job that reads, orders or renews the named certificate.
+    Certificate,
+    /// The job that keeps a load balancer's routes and instances up to date. The name is the
+    /// balancer's address.
+    BalancerUpdates,
+    /// The job that keeps a mesh proxy's plan and certificate up to date. The name is the proxy's
+    /// id.
+    ProxyUpdates,
+
+    /// A part of a later version.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Part {
+    /// True if the part runs a background job. A job's last outcome stands until its next attempt,
+    /// whereas a failed request is forgotten after a while.
+    pub fn is_job(self) -> bool {
+        match self {
+            Part::Dns
+            | Part::DnsForwarding
+            | Part::HttpApi
+            | Part::ApiAccess
+            | Part::Route
+            | Part::MeshCalls
+            | Part::ConsulAgent
+            | Part::Other => false,
+            Part::Listener
+            | Part::AntiEntropy
+            | Part::Checks
+            | Part::ServerConnection
+            | Part::Join
+            | Part::Disk
+            | Part::Clock
+            | Part::Reload
+            | Part::Certificate
+            | Part::BalancerUpdates
+            | Part::ProxyUpdates => true,
+        }
+    }
+}

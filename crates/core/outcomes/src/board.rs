@@ -1,0 +1,147 @@
+//! The reports that one server knows. The server fetches them from the leader, and remembers them,
+//! so that an election neither hides a failure nor the silence of a balancer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
+
+use crate::record::whole_ms;
+use crate::report::{Report, ReporterKind};
+
+/// A reporter is silent once three reports in a row are missing.
+const SILENCE_MIN: Duration = Duration::from_secs(10);
+/// After this silence, a reporter is taken to be gone for good.
+const SILENCE_MAX: Duration = Duration::from_secs(3600);
+/// The most reporters that are remembered. That is more than the leader has room for.
+const REPORTERS_MAX: usize = 10_000;
+
+#[derive(Clone, Debug, Default)]
+pub struct Board {
+    /// The last report of each process that has promised another, by the reporter's kind and id.
+    reports: SortedMap<(ReporterKind, String), Entry>,
+    /// When this server last asked the leader, if the leader answered.
+    fetched_at: Option<Duration>,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    report: Arc<Report>,
+    /// How old the report was when it was last fetched, and when that was.
+    age: Duration,
+    fetched_at: Duration,
+    /// For how long the reporter has been silent although there was a leader to report to.
+    silence: Duration,
+}
+
+/// A report, and how current it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct KnownReport {
+    pub report: Arc<Report>,
+    /// The time since the leader received the report. Add it to the ages in the report.
+    pub age_ms: u64,
+    /// True if the reporter has stopped reporting without saying so. What it last reported may no
+    /// longer be true.
+    pub is_silent: bool,
+}
+
+impl Board {
+    /// Takes in the reports that the leader holds, each with the time since it arrived. The leader
+    /// has been collecting reports for `leader_age`.
+    pub fn update(&mut self, now: Duration, leader_age: Duration, held: Vec<(Duration, Report)>) {
+        let previous_fetch_at = self.fetched_at.replace(now).unwrap_or(now);
+        let listened = now.saturating_sub(previous_fetch_at).min(leader_age);
+        for entry in self.reports.values_mut() {
+            entry.silence += listened;
+        }
+        self.reports.retain(|_, entry| entry.silence < SILENCE_MAX);
+
+        for (age, report) in held {
+            let key = (report.reporter.kind, report.reporter.id.clone());
+            if !report.promises_another() {
+                self.reports.remove(&key);
+            } else if self.reports.len() < REPORTERS_MAX || self.reports.contains_key(&key) {
+                let entry = Entry {
+                    report: Arc::new(report),
+                    age,
+                    fetched_at: now,
+                    silence: age,
+                };
+                self.reports.insert(key, entry);
+            }
+        }
+    }
+
+    /// Records that no leader has answered. Nobody can report then, so nobody counts as silent.
+    pub fn miss_update(&mut self) {
+        self.fetched_at = None;
+    }
+
+    pub fn known_reports(&self, now: Duration) -> Vec<KnownReport> {
+        let known = self.reports.values().map(|entry| KnownReport {
+            report: entry.report.clone(),
+            age_ms: whole_ms(entry.age + now.saturating_sub(entry.fetched_at)),
+            is_silent: entry.silence >= SILENCE_MIN,
+        });
+        known.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balancer::BalancerState;
+    use crate::report::Reporter;
+
+    const OLD_LEADER: Duration = Duration::from_secs(100_000);
+
+    fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    fn board_with_a_balancer() -> Board {
+        let balancers = vec![BalancerState::default()];
+        let report = Report::new(Reporter::default(), Vec::new(), balancers);
+        let mut board = Board::default();
+        board.update(seconds(0), OLD_LEADER, vec![(seconds(0), report)]);
+        board
+    }
+
+    fn silent_flags(board: &Board) -> Vec<bool> {
+        let known = board.known_reports(seconds(0));
+        known.iter().map(|known| known.is_silent).collect()
+    }
+
+    #[test]
+    fn a_reporter_that_stops_without_a_word_is_silent_for_an_hour() {
+        let mut board = board_with_a_balancer();
+        board.update(seconds(9), OLD_LEADER, Vec::new());
+        assert_eq!(silent_flags(&board), [false]);
+        board.update(seconds(10), OLD_LEADER, Vec::new());
+        assert_eq!(silent_flags(&board), [true]);
+        board.update(seconds(3600), OLD_LEADER, Vec::new());
+        assert!(silent_flags(&board).is_empty());
+    }
+
+    #[test]
+    fn a_reporter_that_announces_its_stop_is_forgotten() {
+        let mut board = board_with_a_balancer();
+        let last = Report::last_of(Reporter::default());
+        board.update(seconds(1), OLD_LEADER, vec![(seconds(0), last)]);
+        assert!(silent_flags(&board).is_empty());
+    }
+
+    #[test]
+    fn time_without_a_leader_is_not_silence() {
+        let mut board = board_with_a_balancer();
+        board.update(seconds(30), seconds(2), Vec::new());
+        assert_eq!(silent_flags(&board), [false]);
+
+        board.miss_update();
+        board.update(seconds(90), OLD_LEADER, Vec::new());
+        assert_eq!(silent_flags(&board), [false]);
+        assert_eq!(board.known_reports(seconds(90))[0].age_ms, 90_000);
+    }
+}

@@ -1,0 +1,213 @@
+//! The report that a process sends to the servers. It travels as JSON, so that a later version can
+//! add fields, parts and causes.
+
+use serde::{Deserialize, Serialize};
+
+use crate::activity::{Activity, Part};
+use crate::balancer::BalancerState;
+use crate::cause::Failure;
+
+/// The largest encoded report. The leader has room for at least a dozen of this size.
+pub const REPORT_BYTES_MAX: usize = 48 << 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Report {
+    pub reporter: Reporter,
+    /// The failing activities come first. A process with `balancers` adds its routes in use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub activities: Vec<ActivityReport>,
+    /// The number of failing activities for which the report had no room.
+    pub omitted: usize,
+    /// The balancers that the process runs. It keeps reporting while it has any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub balancers: Vec<BalancerState>,
+}
+
+impl Report {
+    /// Makes a report of those `activities` that the servers need to know.
+    pub fn new(
+        reporter: Reporter,
+        activities: Vec<ActivityReport>,
+        balancers: Vec<BalancerState>,
+    ) -> Report {
+        let (mut selected, mut working): (Vec<_>, Vec<_>) =
+            activities.into_iter().partition(ActivityReport::is_failing);
+        if !balancers.is_empty() {
+            working.retain(|route| route.activity.part == Part::Route && route.minute.attempts > 0);
+            selected.append(&mut working);
+        }
+        Report {
+            reporter,
+            activities: selected,
+            omitted: 0,
+            balancers,
+        }
+    }
+
+    /// The report with which a process stops, so that the servers expect no further one.
+    pub fn last_of(reporter: Reporter) -> Report {
+        Report {
+            reporter,
+            ..Report::default()
+        }
+    }
+
+    pub fn failing(&self) -> impl Iterator<Item = &ActivityReport> {
+        self.activities.iter().filter(|report| report.is_failing())
+    }
+
+    /// True if the reporter will send another report, so that its silence would be a problem.
+    pub fn promises_another(&self) -> bool {
+        !self.balancers.is_empty() || self.failing().next().is_some()
+    }
+
+    /// Encodes the report, and leaves out its last activities if it would exceed
+    /// [`REPORT_BYTES_MAX`].
+    pub fn into_json(mut self) -> Vec<u8> {
+        loop {
+            // Encoding fails only for maps whose keys are not strings, and a report has none.
+            let json = serde_json::to_vec(&self).unwrap_or_default();
+            if json.len() <= REPORT_BYTES_MAX || self.activities.is_empty() {
+                return json;
+            }
+            let fitting = self.activities.len() * REPORT_BYTES_MAX / json.len();
+            let left_out = self.activities.drain(fitting..);
+            self.omitted += left_out.filter(ActivityReport::is_failing).count();
+        }
+    }
+
+    /// # Errors
+    /// If the bytes are not a report in JSON.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Report> {
+        serde_json::from_slice(json)
+    }
+}
+
+/// The process that sends a report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Reporter {
+    pub kind: ReporterKind,
+    /// The agent's node. For a balancer outside an agent, this is the node of the agent it uses.
+    pub node: String,
+    /// Stays the same when the process restarts, and differs between processes: an agent's name and
+    /// address, or a balancer's machine and first listener. Two agents may share a node name.
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReporterKind {
+    Agent,
+    /// `tribune lb`, which reports through an agent.
+    Balancer,
+    /// A kind of process that only a later version knows.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// What has recently happened in one activity.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ActivityReport {
+    pub activity: Activity,
+    /// The attempts of the last minute.
+    pub minute: Counts,
+    /// True if any attempt has succeeded. This tells a service that has disappeared from a name
+    /// that never existed.
+    pub has_succeeded: bool,
+    /// The last failure, if it was in the last minute or the activity is still failing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<LastFailure>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing: Option<Failing>,
+}
+
+impl ActivityReport {
+    pub fn is_failing(&self) -> bool {
+        self.failing.is_some()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Counts {
+    /// All attempts, including those that failed.
+    pub attempts: u64,
+    pub failures: u64,
+}
+
+impl Counts {
+    #[must_use]
+    pub fn plus(self, other: Counts) -> Counts {
+        Counts {
+            attempts: self.attempts.saturating_add(other.attempts),
+            failures: self.failures.saturating_add(other.failures),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LastFailure {
+    pub failure: Failure,
+    pub age_ms: u64,
+}
+
+/// Failures that have lasted long enough to be a problem.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Failing {
+    /// The time since the first of the failures.
+    pub age_ms: u64,
+    /// The attempts of the last few seconds, which show how large a share fails now.
+    pub recent: Counts,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(service: &str, is_failing: bool) -> ActivityReport {
+        ActivityReport {
+            activity: Activity::of(Part::Route).for_service(service),
+            minute: Counts {
+                attempts: 9,
+                failures: 0,
+            },
+            failing: is_failing.then(Failing::default),
+            ..ActivityReport::default()
+        }
+    }
+
+    fn services(report: &Report) -> Vec<&str> {
+        let activities = report.activities.iter();
+        activities.map(|row| &*row.activity.service).collect()
+    }
+
+    #[test]
+    fn only_a_process_with_balancers_reports_what_works() {
+        let activities = vec![route("blog", false), route("shop", true)];
+        let plain = Report::new(Reporter::default(), activities.clone(), Vec::new());
+        assert_eq!(services(&plain), ["shop"]);
+
+        let balancers = vec![BalancerState::default()];
+        let front_door = Report::new(Reporter::default(), activities, balancers);
+        assert_eq!(services(&front_door), ["shop", "blog"]);
+    }
+
+    #[test]
+    fn a_large_report_counts_the_failures_that_it_leaves_out() {
+        let activities = (0..4000)
+            .map(|number| route(&format!("service-{number}"), number % 2 == 0))
+            .collect();
+        let balancers = vec![BalancerState::default()];
+        let json = Report::new(Reporter::default(), activities, balancers).into_json();
+        assert!((REPORT_BYTES_MAX * 9 / 10..=REPORT_BYTES_MAX).contains(&json.len()));
+        let report = Report::from_json(&json).unwrap();
+        assert_eq!(report.failing().count() + report.omitted, 2000);
+    }
+}

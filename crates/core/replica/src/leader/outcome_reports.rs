@@ -1,0 +1,138 @@
+//! Holds the last report of outcomes from each agent and balancer, until the servers have fetched
+//! it for their diagnosis. The leader does not decode the reports. See ADR 44.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tribune_sorted::SortedMap;
+
+use crate::clock::whole_ms;
+use crate::request_types::SignalOutcome;
+use crate::request_types::outcomes::{HeldOutcomes, OutcomeReport};
+
+/// How long a report is held. Each server fetches the reports every five seconds.
+const HOLD_TIME: Duration = Duration::from_secs(20);
+/// How often old reports are removed.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The most bytes that are held. They must fit into one message between servers.
+const HELD_BYTES_MAX: usize = 768 << 10;
+/// The most bytes that are held when a report without failures arrives. Every agent sends one when
+/// it starts, and these must leave room for failures.
+const HELD_BYTES_FOR_ALL_CLEAR_MAX: usize = HELD_BYTES_MAX / 4;
+/// What a report costs in addition to its reporter and its JSON.
+const REPORT_OVERHEAD_BYTES: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeReports {
+    elected_at: Duration,
+    /// Each report with the time of its arrival, by its reporter.
+    reports: SortedMap<String, (Duration, Bytes)>,
+    held_bytes: usize,
+    next_expiry_at: Duration,
+    /// Until when the servers are told that a report was refused for lack of room.
+    overflow_until: Duration,
+}
+
+impl OutcomeReports {
+    pub fn new(now: Duration) -> OutcomeReports {
+        OutcomeReports {
+            elected_at: now,
+            ..OutcomeReports::default()
+        }
+    }
+
+    /// Replaces the reporter's last report. Answers `NotFound` if there is no room for a failure.
+    pub fn keep(&mut self, now: Duration, report: &OutcomeReport) -> SignalOutcome {
+        self.expire(now);
+        if let Some((_, json)) = self.reports.remove(&report.reporter) {
+            self.held_bytes -= size_of_report(&report.reporter, &json);
+        }
+        let held_bytes = self.held_bytes + size_of_report(&report.reporter, &report.json);
+        if report.is_all_clear && held_bytes > HELD_BYTES_FOR_ALL_CLEAR_MAX {
+            return SignalOutcome::Done;
+        }
+        if held_bytes > HELD_BYTES_MAX {
+            self.overflow_until = now + HOLD_TIME;
+            return SignalOutcome::NotFound;
+        }
+        self.held_bytes = held_bytes;
+        // The JSON is copied, because it may be a slice of a much larger network buffer.
+        let json = Bytes::copy_from_slice(&report.json);
+        self.reports.insert(report.reporter.clone(), (now, json));
+        SignalOutcome::Done
+    }
+
+    pub fn list(&mut self, now: Duration) -> HeldOutcomes {
+        self.expire(now);
+        let with_age = |(arrived_at, json): &(Duration, Bytes)| {
+            (whole_ms(now.saturating_sub(*arrived_at)), json.clone())
+        };
+        HeldOutcomes {
+            reports: self.reports.values().map(with_age).collect(),
+            leader_age_ms: whole_ms(now.saturating_sub(self.elected_at)),
+            is_incomplete: now < self.overflow_until,
+        }
+    }
+
+    fn expire(&mut self, now: Duration) {
+        if now < self.next_expiry_at {
+            return;
+        }
+        self.next_expiry_at = now + EXPIRY_INTERVAL;
+        self.reports
+            .retain(|_, (arrived_at, _)| now.saturating_sub(*arrived_at) < HOLD_TIME);
+        let reports = self.reports.iter();
+        self.held_bytes = reports
+            .map(|(reporter, (_, json))| size_of_report(reporter, json))
+            .sum();
+    }
+}
+
+fn size_of_report(reporter: &str, json: &Bytes) -> usize {
+    REPORT_OVERHEAD_BYTES + reporter.len() + json.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(number: usize, is_all_clear: bool) -> OutcomeReport {
+        OutcomeReport {
+            reporter: format!("agent-{number}"),
+            json: vec![b' '; 1000].into(),
+            is_all_clear,
+        }
+    }
+
+    #[test]
+    fn healthy_agents_leave_room_for_failures_and_an_overflow_is_told() {
+        let now = Duration::ZERO;
+        let mut held = OutcomeReports::new(now);
+        for number in 0..10_000 {
+            assert_eq!(held.keep(now, &report(number, true)), SignalOutcome::Done);
+        }
+        for number in 10_000..10_500 {
+            assert_eq!(held.keep(now, &report(number, false)), SignalOutcome::Done);
+        }
+        assert!(!held.list(now).is_incomplete);
+
+        for number in 10_500..11_000 {
+            held.keep(now, &report(number, false));
+        }
+        assert!(held.list(now).is_incomplete);
+        assert!(held.held_bytes <= HELD_BYTES_MAX);
+
+        let later = held.list(HOLD_TIME);
+        assert!(later.reports.is_empty() && !later.is_incomplete);
+    }
+
+    #[test]
+    fn a_report_replaces_the_last_one_of_its_reporter() {
+        let mut held = OutcomeReports::new(Duration::ZERO);
+        held.keep(Duration::from_secs(1), &report(1, false));
+        held.keep(Duration::from_secs(4), &report(1, true));
+        let list = held.list(Duration::from_secs(5));
+        let ages_ms: Vec<u64> = list.reports.iter().map(|(age_ms, _)| *age_ms).collect();
+        assert_eq!((ages_ms, list.leader_age_ms), (vec![1000], 5000));
+    }
+}

@@ -1,0 +1,27 @@
+//! The messages in which reports of outcomes travel to the leader, and from there to each server.
+//! The reports themselves are JSON, which the crate `tribune_outcomes` defines.
+
+use bytes::Bytes;
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
+
+/// What has recently failed in one agent or balancer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
+pub struct OutcomeReport {
+    /// Identifies the process, so that each of its reports replaces the previous one.
+    pub reporter: String,
+    pub json: Bytes,
+    /// True if the report only says that there is nothing more to report.
+    pub is_all_clear: bool,
+}
+
+/// The reports that the leader holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
+pub struct HeldOutcomes {
+    /// The JSON of each report, after the milliseconds since it arrived.
+    pub reports: Vec<(u64, Bytes)>,
+    /// The time since the leader's election, before which it received no reports.
+    pub leader_age_ms: u64,
+    /// True if the leader has recently had no room for a report.
+    pub is_incomplete: bool,
+}

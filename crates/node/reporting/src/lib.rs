@@ -1,0 +1,21 @@
+//! The interface through which every part of Tribune reports its outcomes. See ADR 44.
+//!
+//! A part asks [`Outcomes`] for a [`Tracker`] of each [`Activity`], and calls `succeeded` or
+//! `failed` after each attempt. That is all: [`keep_reporting`] tells the servers about failures
+//! that last, and `tribune status` shows them. The rules are in the crate `tribune_outcomes`.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod by_service;
+mod io_causes;
+mod registry;
+mod sender;
+mod tracker;
+
+pub use tribune_outcomes::{Activity, Cause, Failure, Part, TokenUse};
+
+pub use self::by_service::ServiceTrackers;
+pub use self::io_causes::cause_of_io;
+pub use self::registry::Outcomes;
+pub use self::sender::{Delivery, keep_reporting};
+pub use self::tracker::Tracker;

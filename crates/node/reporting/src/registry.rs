@@ -1,0 +1,125 @@
+//! The activities of one process.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::{Activity, ActivityReport, Report, Reporter};
+use tribune_sorted::SortedMap;
+
+use crate::tracker::Tracker;
+
+/// The activities of one process. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Outcomes {
+    shared: Arc<Mutex<Registry>>,
+}
+
+#[derive(Debug)]
+struct Registry {
+    started_at: Instant,
+    trackers: SortedMap<Activity, Tracker>,
+    balancers: SortedMap<String, BalancerState>,
+}
+
+impl Default for Registry {
+    fn default() -> Registry {
+        Registry {
+            started_at: Instant::now(),
+            trackers: SortedMap::new(),
+            balancers: SortedMap::new(),
+        }
+    }
+}
+
+impl Outcomes {
+    /// Returns the tracker of an activity, and creates it if needed. This takes a lock, so keep the
+    /// tracker. For activities that clients can name, use [`crate::ServiceTrackers`], which has a
+    /// limit.
+    pub fn tracker(&self, activity: Activity) -> Tracker {
+        let mut registry = self.registry();
+        let entry = registry.trackers.entry(activity);
+        entry
+            .or_insert_with_key(|activity| Tracker::new(activity.clone()))
+            .clone()
+    }
+
+    /// Sets what the reports say about one of this process's balancers.
+    pub fn set_balancer(&self, state: BalancerState) {
+        let address = state.address.clone();
+        self.registry().balancers.insert(address, state);
+    }
+
+    pub fn remove_balancer(&self, address: &str) {
+        self.registry().balancers.remove(address);
+    }
+
+    /// Returns what has recently happened in each activity that is in use, up to the last sample.
+    pub fn activities(&self) -> Vec<ActivityReport> {
+        let registry = self.registry();
+        let now = registry.started_at.elapsed();
+        let reports = registry.trackers.values().filter_map(|tracker| {
+            tracker.read(|record| record.is_in_use().then(|| record.report(now)))
+        });
+        reports.collect()
+    }
+
+    /// Samples the outcomes of each activity, and forgets those whose trackers were dropped.
+    pub fn sample(&self) {
+        let mut registry = self.registry();
+        let now = registry.started_at.elapsed();
+        registry.trackers.retain(|_, tracker| !tracker.is_unused());
+        for tracker in registry.trackers.values() {
+            tracker.sample(now);
+        }
+    }
+
+    /// Returns what the servers need to know, up to the last sample.
+    pub fn report(&self, reporter: Reporter) -> Report {
+        let balancers = self.registry().balancers.values().cloned().collect();
+        Report::new(reporter, self.activities(), balancers)
+    }
+
+    /// The time since this registry was created, which is the clock of its records.
+    pub(crate) fn now(&self) -> Duration {
+        self.registry().started_at.elapsed()
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_outcomes::{Cause, Part};
+
+    use super::*;
+
+    async fn failures_after(outcomes: &Outcomes, seconds: u64) -> Vec<String> {
+        for _ in 0..seconds {
+            outcomes.sample();
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        let activities = outcomes.report(Reporter::default()).activities;
+        let failures = activities.into_iter().filter_map(|row| row.last_failure);
+        failures.map(|last| last.failure.error).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_outcome_of_a_job_stands_until_its_tracker_is_dropped() {
+        let outcomes = Outcomes::default();
+        let reload = outcomes.tracker(Activity::of(Part::Reload));
+        reload.failed(Cause::Unknown, &"first");
+        reload.succeeded();
+        assert!(failures_after(&outcomes, 10).await.is_empty());
+
+        reload.succeeded();
+        reload.failed(Cause::Unknown, &"second");
+        assert_eq!(failures_after(&outcomes, 100).await, ["second"]);
+
+        drop(reload);
+        assert!(failures_after(&outcomes, 1).await.is_empty());
+    }
+}

@@ -1,0 +1,75 @@
+//! The task that samples a process's outcomes and sends its reports.
+
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tribune_base::task::BoxFuture;
+use tribune_outcomes::{REPORT_INTERVAL, Report, Reporter, SAMPLE_INTERVAL, Schedule};
+
+use crate::registry::Outcomes;
+
+/// How long to wait before trying again, if the servers are too old for reports or have no room.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+/// What happened to a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    Accepted,
+    /// Nobody answered, so the report is sent again soon.
+    Failed,
+    /// The servers or the agent will not accept a report for now.
+    Refused,
+}
+
+/// Samples `outcomes` and sends their reports with `send`, until the future is dropped.
+pub async fn keep_reporting<'a>(
+    outcomes: &Outcomes,
+    reporter: &Reporter,
+    send: &(dyn Fn(Report) -> BoxFuture<'a, Delivery> + Sync),
+) {
+    tokio::join!(
+        keep_sampling(outcomes),
+        keep_sending(outcomes, reporter, send)
+    );
+}
+
+async fn keep_sampling(outcomes: &Outcomes) {
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        outcomes.sample();
+    }
+}
+
+async fn keep_sending<'a>(
+    outcomes: &Outcomes,
+    reporter: &Reporter,
+    send: &(dyn Fn(Report) -> BoxFuture<'a, Delivery> + Sync),
+) {
+    let mut schedule = Schedule::default();
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        let now = outcomes.now();
+        let report = outcomes.report(reporter.clone());
+        if !schedule.is_due(now, &report) {
+            continue;
+        }
+        // A report that is older than its successor is of no use, so do not wait any longer.
+        let delivery = timeout(REPORT_INTERVAL, send(report.clone())).await;
+        let delivery = delivery.unwrap_or(Delivery::Failed);
+        let failing = report.failing().count();
+        tracing::debug!(failing, ?delivery, "sent a report of outcomes");
+        match delivery {
+            Delivery::Accepted => schedule.record_delivery(now, &report),
+            Delivery::Failed => {}
+            // Servers that refuse a report hold no earlier one that it would have to replace.
+            Delivery::Refused if !report.promises_another() => {
+                schedule.record_delivery(now, &report);
+            }
+            Delivery::Refused => sleep(REFUSAL_PAUSE).await,
+        }
+    }
+}

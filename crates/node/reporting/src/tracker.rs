@@ -1,0 +1,111 @@
+//! Counts the outcomes of one activity. A success costs one atomic addition.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tribune_outcomes::{Activity, Cause, Counts, Failure, Record, Sample};
+
+/// Counts the outcomes of one activity. Clones share the counts. Once the last clone is dropped,
+/// the activity and its failures are forgotten.
+#[derive(Clone, Debug)]
+pub struct Tracker {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// The successes since the last sample.
+    successes: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The failures since the last sample.
+    failures: u64,
+    last_failure: Option<Failure>,
+    /// The value of `successes` at the time of `last_failure`.
+    successes_before_failure: u64,
+    record: Record,
+}
+
+impl Tracker {
+    pub(crate) fn new(activity: Activity) -> Tracker {
+        let state = State {
+            failures: 0,
+            last_failure: None,
+            successes_before_failure: 0,
+            record: Record::new(activity),
+        };
+        let shared = Shared {
+            successes: AtomicU64::new(0),
+            state: Mutex::new(state),
+        };
+        Tracker {
+            shared: Arc::new(shared),
+        }
+    }
+
+    #[inline]
+    pub fn succeeded(&self) {
+        self.shared.successes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a failure. Pass `Cause::Unknown` unless the part has observed the cause. The operator
+    /// reads `error`, so it must not contain a secret.
+    pub fn failed(&self, cause: Cause, error: &dyn fmt::Display) {
+        let counts = Counts {
+            attempts: 1,
+            failures: 1,
+        };
+        self.add(counts, Some(Failure::new(cause, error)));
+    }
+
+    /// Adds outcomes that were counted elsewhere, such as in a proxy. `last_failure` describes the
+    /// last of the failures, which count as later than the successes.
+    pub fn add(&self, counts: Counts, last_failure: Option<Failure>) {
+        let mut state = self.state();
+        let successes = counts.attempts.saturating_sub(counts.failures);
+        let earlier = self
+            .shared
+            .successes
+            .fetch_add(successes, Ordering::Relaxed);
+        if counts.failures > 0 {
+            state.failures = state.failures.saturating_add(counts.failures);
+            state.last_failure = Some(last_failure.unwrap_or_default());
+            state.successes_before_failure = earlier.saturating_add(successes);
+        }
+    }
+
+    /// Moves the outcomes since the last sample into the activity's record.
+    pub(crate) fn sample(&self, now: Duration) {
+        let mut state = self.state();
+        let successes = self.shared.successes.swap(0, Ordering::Relaxed);
+        let failures = std::mem::take(&mut state.failures);
+        let sample = Sample {
+            counts: Counts {
+                attempts: successes.saturating_add(failures),
+                failures,
+            },
+            last_failure: state.last_failure.take(),
+            ends_with_success: successes > std::mem::take(&mut state.successes_before_failure),
+        };
+        state.record.add(now, sample);
+    }
+
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
+        read(&self.state().record)
+    }
+
+    /// True if this is the only clone.
+    pub(crate) fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.shared) == 1
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        let state = self.shared.state.lock();
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+}
