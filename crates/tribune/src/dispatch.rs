@@ -246,7 +246,9 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
         Run::Agent(run) => run(console, rest),
         Run::Flags(run) => {
             let line = tribune_cli_base::words::read(command, rest)?;
-            warn_unless_consul(console, &line.warnings);
+            for warning in &line.warnings {
+                console.notice(warning);
+            }
             run(console, &line.flags)
         }
     }
@@ -270,17 +272,8 @@ fn asks_for_help(command: &Command, arguments: &[String]) -> bool {
 }
 
 fn warn_of_ignored(console: &mut Console, words: &[String]) {
-    let warnings: Vec<String> = words.iter().map(|word| warning_for_ignored(word)).collect();
-    warn_unless_consul(console, &warnings);
-}
-
-/// Prints warnings, unless the program is invoked as `consul`. Scripts then expect Consul's output,
-/// which does not contain these warnings.
-fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
-    if !console.is_consul() {
-        for warning in warnings {
-            console.error(warning);
-        }
+    for word in words {
+        console.notice(&warning_for_ignored(word));
     }
 }
 

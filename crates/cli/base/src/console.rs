@@ -194,12 +194,24 @@ impl Console {
         self.eprint(&format!("{text}\n"));
     }
 
-    /// Prints advice to standard error, after an empty line. Prints nothing if the program was
-    /// invoked as `consul`. The caller must escape untrusted text with [`visible::line`].
-    pub fn hint(&mut self, text: &str) {
+    /// Prints a one-line warning or remark that Consul does not print. Like [`Console::error`], it
+    /// goes to standard error, and line breaks in it are escaped.
+    pub fn notice(&mut self, text: &str) {
+        self.notice_lines(&message::escape_message(text));
+    }
+
+    /// Prints several lines that Consul does not print to standard error. Prints nothing if the
+    /// program was invoked as `consul`, because scripts then expect Consul's output. The caller
+    /// must escape untrusted text with [`visible::line`].
+    pub fn notice_lines(&mut self, text: &str) {
         if !self.is_consul() {
-            self.error_lines(&format!("\n{text}"));
+            self.error_lines(text);
         }
+    }
+
+    /// Prints advice like [`Console::notice_lines`], after an empty line.
+    pub fn hint(&mut self, text: &str) {
+        self.notice_lines(&format!("\n{text}"));
     }
 
     /// Like [`Console::error_lines`], but adds no line break at the end.

@@ -174,15 +174,12 @@ fn is_overridden_token_variable(flags: &Parsed, variable: &str) -> bool {
 
 /// Warns about each `TRIBUNE_*` variable whose value is not used, because a `CONSUL_*` one is set.
 fn warn_about_overridden_variables(console: &mut Console) {
-    if console.is_consul() {
-        return;
-    }
     for (variable, _) in VARIABLES {
         if let Some(name) = tribune_variable(variable)
             && let Some(value) = console.non_empty_variable(&name)
             && console.variable(variable) != Some(value)
         {
-            console.error(&format!(
+            console.notice(&format!(
                 "{name} has no effect, because a CONSUL_* variable for the same setting is set"
             ));
         }

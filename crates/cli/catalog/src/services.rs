@@ -243,11 +243,8 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Explains why files without a service have no effect. This is not an error, because Consul
 /// accepts such files and scripts may rely on that.
 fn warn_of_no_service(console: &mut Console, paths: &[String]) {
-    if console.is_consul() {
-        return;
-    }
     let quoted: Vec<String> = paths.iter().map(|path| format!("{path:?}")).collect();
-    console.error_lines(&format!(
+    console.notice_lines(&format!(
         "Warning: nothing was registered, because no service is defined in {}.\n\
          This command reads only `service` and `services` blocks. To check a service, put the\n\
          `check` block inside its `service` block. To check the node, put the file into the\n\

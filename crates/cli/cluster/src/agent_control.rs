@@ -128,10 +128,9 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.error_lines(&failure.text.unwrap_or_default());
                 // The port is not to blame if the agent was unreachable or refused the request.
                 if !hints::has_obstacle(&client)
-                    && !console.is_consul()
                     && let Some(advice) = pool.port_advice(address)
                 {
-                    console.error(&format!("Hint: {advice}."));
+                    console.notice(&format!("Hint: {advice}."));
                 }
             }
         }

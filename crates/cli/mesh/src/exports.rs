@@ -153,9 +153,7 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     console.line(&format!(
         "Successfully exported service {name:?} to cluster peers {peers:?}"
     ));
-    if !console.is_consul() {
-        console.error("Warning: this has no effect: Tribune has no cluster peering");
-    }
+    console.notice("Warning: this has no effect: Tribune has no cluster peering");
     Ok(())
 }
 

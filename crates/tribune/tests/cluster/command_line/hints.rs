@@ -1,6 +1,25 @@
 //! The hints and warnings that need no running agent.
 
-use super::{check_refused, run_as};
+use std::io;
+
+use tribune_cli_base::Console;
+
+use super::{Stream, check_refused, run_as};
+
+#[test]
+fn notices_and_hints_are_left_out_under_the_name_consul() {
+    let errors_of = |program: &str| {
+        let errors = Stream::default();
+        let console = Console::for_test(io::sink(), errors.clone(), io::empty(), |_| None);
+        let mut console = console.called(program);
+        console.notice("one\nline");
+        console.notice_lines("two\nlines");
+        console.hint("advice");
+        errors.text()
+    };
+    assert_eq!(errors_of("tribune"), "one\\nline\ntwo\nlines\n\nadvice\n");
+    assert_eq!(errors_of("consul"), "");
+}
 
 #[test]
 fn a_command_without_an_agent_names_the_address_and_what_to_do() {

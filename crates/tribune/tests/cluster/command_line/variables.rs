@@ -46,3 +46,24 @@ fn a_token_wins_over_a_token_file_of_lower_precedence() {
     let found = config(file, &Parsed::default().with("token", "flag")).token;
     assert_eq!(found, Some(Token::new("flag")));
 }
+
+#[test]
+fn an_overridden_tribune_variable_is_reported_except_under_the_name_consul() {
+    let errors_of = |program: &str| {
+        let lookup = |name: &str| match name {
+            "TRIBUNE_HTTP_ADDR" => Some("127.0.0.1:1".to_owned()),
+            "CONSUL_HTTP_ADDR" => Some("127.0.0.1:2".to_owned()),
+            _ => None,
+        };
+        let errors = Stream::default();
+        let input = Cursor::new(Vec::new());
+        let console = Console::for_test(Stream::default(), errors.clone(), input, lookup);
+        console.called(program).client(&Parsed::default()).unwrap();
+        errors.text()
+    };
+    assert_eq!(
+        errors_of("tribune"),
+        "TRIBUNE_HTTP_ADDR has no effect, because a CONSUL_* variable for the same setting is set\n"
+    );
+    assert_eq!(errors_of("consul"), "");
+}
