@@ -1,10 +1,14 @@
 //! `services`: registers and deregisters services with the agent, from definition files or flags.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
+use tribune_client::api::agent::CheckDefinition;
+use tribune_client::api::duration::GoDuration;
+use tribune_client::api::service::{ServiceAddress, ServiceDefinition};
 use tribune_config::{AgentArgs, Machine, services};
 
 pub const COMMAND: Command = Command {
@@ -25,6 +29,11 @@ services in files, or describe a single service with flags.
 struct Definition(Value);
 
 impl Definition {
+    fn of(service: &ServiceDefinition) -> Result<Definition, Failure> {
+        let json = serde_json::to_value(service).map_err(failed("Cannot encode the service"))?;
+        Ok(Definition(json))
+    }
+
     fn name(&self) -> &str {
         self.text("Name")
     }
@@ -48,7 +57,7 @@ impl Definition {
 /// Source: Consul's responses, as recorded in transcripts/cli/services.txt.
 fn given_services(
     flags: &Parsed,
-    from_flags: Option<Definition>,
+    from_flags: Option<ServiceDefinition>,
     action: &str,
     alternative: &str,
 ) -> Result<Vec<Definition>, Failure> {
@@ -61,7 +70,7 @@ fn given_services(
         return read(paths);
     };
     if paths.is_empty() {
-        return Ok(vec![service]);
+        return Ok(vec![Definition::of(&service)?]);
     }
 
     // There are both flags and positional arguments, which is an error.
@@ -123,7 +132,11 @@ define the services, or give the id of a single service with -id.
 fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = flags.given("id");
     // With `-id`, the service's name is not known, so the messages show the id instead.
-    let from_flags = id.map(|id| Definition(json!({ "ID": id, "Name": id })));
+    let from_flags = id.map(|id| ServiceDefinition {
+        id: id.to_owned(),
+        name: id.to_owned(),
+        ..ServiceDefinition::default()
+    });
     let services = given_services(flags, from_flags, "deregistration", "-id")?;
     let client = console.client(flags)?;
     for service in &services {
@@ -254,51 +267,38 @@ fn warn_of_no_service(console: &mut Console, paths: &[String]) {
 }
 
 /// Builds a service definition from the flags of `services register`.
-fn definition(flags: &Parsed) -> Result<Definition, Failure> {
-    let mut fields = Map::new();
-    for (flag, key) in [
-        ("id", "ID"),
-        ("name", "Name"),
-        ("address", "Address"),
-        ("kind", "Kind"),
-    ] {
-        if let Some(text) = flags.text(flag) {
-            fields.insert(key.to_owned(), text.into());
-        }
-    }
-    if let Some(port) = flags.uint("port") {
-        fields.insert("Port".to_owned(), port.into());
-    }
-    if !flags.list("tag").is_empty() {
-        fields.insert("Tags".to_owned(), flags.list("tag").into());
-    }
-    let meta: Map<String, Value> = flags
+fn definition(flags: &Parsed) -> Result<ServiceDefinition, Failure> {
+    let port = flags.uint("port").unwrap_or(0);
+    let tags = flags.list("tag");
+    let meta: BTreeMap<String, String> = flags
         .map("meta")
-        .map(|(key, value)| (key.to_owned(), value.into()))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
-    if !meta.is_empty() {
-        fields.insert("Meta".to_owned(), meta.into());
-    }
-    let mut addresses = Map::new();
+    let mut addresses = BTreeMap::new();
     for (name, address) in flags.map("tagged-address") {
         let address = tagged_address(address)
             .map_err(|error| Failure::text(format!("Invalid Tagged Address: {error}")))?;
         addresses.insert(name.to_owned(), address);
     }
-    if !addresses.is_empty() {
-        fields.insert("TaggedAddresses".to_owned(), addresses.into());
-    }
-    if let Some(check) = check(flags)? {
-        fields.insert("Check".to_owned(), check);
-    }
-    Ok(Definition(fields.into()))
+    Ok(ServiceDefinition {
+        id: flags.text_or("id", "").to_owned(),
+        name: flags.text_or("name", "").to_owned(),
+        address: flags.text_or("address", "").to_owned(),
+        kind: flags.text_or("kind", "").to_owned(),
+        port: i64::try_from(port).map_err(failed("Invalid -port"))?,
+        tags: (!tags.is_empty()).then(|| tags.to_vec()),
+        meta: (!meta.is_empty()).then_some(meta),
+        tagged_addresses: (!addresses.is_empty()).then_some(addresses),
+        check: check(flags)?,
+        ..ServiceDefinition::default()
+    })
 }
 
 /// How often an HTTP or TCP check runs without `-check-interval`. The API has no default.
-const CHECK_INTERVAL_DEFAULT: &str = "10s";
+const CHECK_INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Builds the health check that the `-check-*` flags describe, if they describe one.
-fn check(flags: &Parsed) -> Result<Option<Value>, Failure> {
+fn check(flags: &Parsed) -> Result<Option<CheckDefinition>, Failure> {
     let http = flags.text("check-http");
     let tcp = flags.text("check-tcp");
     let ttl = positive_duration(flags, "check-ttl")?;
@@ -311,15 +311,29 @@ fn check(flags: &Parsed) -> Result<Option<Value>, Failure> {
             "-check-interval and -check-timeout need -check-http or -check-tcp",
         ));
     }
-    let interval = interval.unwrap_or(CHECK_INTERVAL_DEFAULT);
-    let mut check = match (http, tcp, ttl) {
+    let periodic = CheckDefinition {
+        interval: interval.unwrap_or(CHECK_INTERVAL_DEFAULT.into()),
+        // A timeout of zero is left out of the request, so that the agent uses its default.
+        timeout: timeout.unwrap_or_default(),
+        ..CheckDefinition::default()
+    };
+    let check = match (http, tcp, ttl) {
         (None, None, None) => return Ok(None),
-        (Some(url), None, None) => json!({ "HTTP": check_url(url)?, "Interval": interval }),
+        (Some(url), None, None) => CheckDefinition {
+            http: check_url(url)?.to_owned(),
+            ..periodic
+        },
         (None, Some(address), None) => {
             tagged_address(address).map_err(failed("Invalid -check-tcp"))?;
-            json!({ "TCP": address, "Interval": interval })
+            CheckDefinition {
+                tcp: address.to_owned(),
+                ..periodic
+            }
         }
-        (None, None, Some(ttl)) => json!({ "TTL": ttl }),
+        (None, None, Some(ttl)) => CheckDefinition {
+            ttl,
+            ..CheckDefinition::default()
+        },
         _ => {
             return Err(Failure::text(
                 "Only one of -check-http, -check-tcp and -check-ttl may be given. For several \
@@ -327,18 +341,16 @@ fn check(flags: &Parsed) -> Result<Option<Value>, Failure> {
             ));
         }
     };
-    if let Some(timeout) = timeout {
-        check["Timeout"] = timeout.into();
-    }
     Ok(Some(check))
 }
 
-/// Returns the value of a flag as it was written, after checking that it is a duration above zero.
-fn positive_duration<'a>(flags: &'a Parsed, name: &str) -> Result<Option<&'a str>, Failure> {
-    if flags.duration(name)? == Some(Duration::ZERO) {
+/// Returns the value of a flag that must be a duration above zero.
+fn positive_duration(flags: &Parsed, name: &str) -> Result<Option<GoDuration>, Failure> {
+    let duration = flags.duration(name)?;
+    if duration == Some(Duration::ZERO) {
         return Err(Failure::text(format!("-{name} must be greater than zero")));
     }
-    Ok(flags.text(name))
+    Ok(duration.map(GoDuration::from))
 }
 
 /// Refuses a URL without a scheme, with which a check could never pass.
@@ -362,8 +374,8 @@ enum AddressError {
     Port(String),
 }
 
-/// Parses `host:port` or `[host]:port` into the JSON form of a tagged address.
-fn tagged_address(text: &str) -> Result<Value, AddressError> {
+/// Parses `host:port` or `[host]:port` into a tagged address.
+fn tagged_address(text: &str) -> Result<ServiceAddress, AddressError> {
     let bracketed_host = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     let (host, port) = match bracketed_host {
         Some((host, after)) => (host, after.strip_prefix(':')),
@@ -378,14 +390,25 @@ fn tagged_address(text: &str) -> Result<Value, AddressError> {
     let port = port.ok_or_else(|| AddressError::NoPort(text.to_owned()))?;
     let number = port.parse::<u16>();
     let number = number.map_err(|_| AddressError::Port(port.to_owned()))?;
-    Ok(json!({ "Address": host, "Port": number }))
+    Ok(ServiceAddress {
+        address: host.to_owned(),
+        port: number.into(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use tribune_cli_base::flags;
 
     use super::*;
+
+    /// Returns the JSON that `services register` sends for these flags.
+    fn request_body(words: &str) -> Value {
+        let words: Vec<String> = words.split_whitespace().map(str::to_string).collect();
+        let parsed = flags::parse(&REGISTER.all_flags(), &words).unwrap();
+        Definition::of(&definition(&parsed).unwrap()).unwrap().0
+    }
 
     #[test]
     fn files_of_both_languages_define_services() {
@@ -432,12 +455,28 @@ mod tests {
     fn flags_are_converted_to_a_definition() {
         let words = "-name=web -port=8 -tag=x -tag=y -address=127.0.0.9 -meta k=v \
                      -tagged-address wan=1.2.3.4:80 -tagged-address=lan=[::1]:81";
-        let words: Vec<String> = words.split_whitespace().map(str::to_string).collect();
-        let parsed = flags::parse(&REGISTER.all_flags(), &words).unwrap();
         let expected = json!({"Name": "web", "Address": "127.0.0.9", "Port": 8,
             "Tags": ["x", "y"], "Meta": {"k": "v"}, "TaggedAddresses": {
                 "wan": {"Address": "1.2.3.4", "Port": 80}, "lan": {"Address": "::1", "Port": 81}}});
-        assert_eq!(definition(&parsed).unwrap().0, expected);
+        assert_eq!(request_body(words), expected);
+    }
+
+    #[test]
+    fn a_check_contains_only_the_fields_of_its_kind() {
+        for (flags, check) in [
+            (
+                "-check-http=http://localhost/health",
+                json!({ "HTTP": "http://localhost/health", "Interval": "10s" }),
+            ),
+            (
+                "-check-tcp=localhost:5432 -check-interval=90s -check-timeout=500ms",
+                json!({ "TCP": "localhost:5432", "Interval": "1m30s", "Timeout": "500ms" }),
+            ),
+            ("-check-ttl=30s", json!({ "TTL": "30s" })),
+        ] {
+            let expected = json!({ "Name": "web", "Check": check });
+            assert_eq!(request_body(&format!("-name=web {flags}")), expected);
+        }
     }
 
     #[test]
