@@ -311,6 +311,31 @@ impl Agent<'_> {
             nothing,
         )
     }
+
+    /// Like [`Agent::reload`], but also reports the changes that the reload could not apply.
+    ///
+    /// ```no_run
+    /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
+    /// let report = client.agent().reload_with_report().await?;
+    /// let needs_restart = !report.restart_keys.is_empty();
+    /// # Ok(()) }
+    /// ```
+    pub fn reload_with_report(&self) -> Write<ReloadReport> {
+        let call = Call::new("PUT", "/v1/agent/reload", NO_NAME);
+        Write::new(self.0, call, |reply| {
+            let restart_keys = reply.success()?.restart_keys;
+            Ok(ReloadReport { restart_keys })
+        })
+    }
+}
+
+/// The result of [`Agent::reload_with_report`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReloadReport {
+    /// The changed configuration keys that take effect only after a restart. The list is always
+    /// empty for Consul and for older versions of Tribune, which do not report such keys.
+    pub restart_keys: Vec<String>,
 }
 
 /// Adds the parameters that begin maintenance mode with `reason`, or end it if that is `None`.

@@ -15,7 +15,7 @@ use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
 use tribune_http_api::ApiHandle;
-use tribune_http_api::api::lifecycle::ReloadError;
+use tribune_http_api::api::lifecycle::{ReloadError, ReloadOutcome};
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
 
@@ -54,13 +54,13 @@ impl Reloader {
     ///
     /// # Errors
     /// If the new configuration cannot be applied. The old one then stays in force.
-    pub async fn reload(&mut self) -> Result<(), ReloadError> {
+    pub async fn reload(&mut self) -> Result<ReloadOutcome, ReloadError> {
         sd_notify::reloading();
         tracing::info!("reloading the configuration");
         let result = self.apply().await.map_err(ReloadError::from);
         self.has_failed.set(result.is_err().into());
         match &result {
-            Ok(()) => tracing::info!("configuration reloaded"),
+            Ok(_) => tracing::info!("configuration reloaded"),
             Err(error) => tracing::error!(%error, "cannot reload: keeping the old configuration"),
         }
         sd_notify::reloaded();
@@ -76,7 +76,7 @@ impl Reloader {
         tracing::info!(file = %file.display(), "a configuration file has changed");
     }
 
-    async fn apply(&mut self) -> Result<(), Failure> {
+    async fn apply(&mut self) -> Result<ReloadOutcome, Failure> {
         let args = self.args.clone();
         let running = self.loaded.clone();
         // Record the current state of the configuration files. From here on, only changes against
@@ -152,7 +152,9 @@ impl Reloader {
         self.loaded = loaded;
         // The new configuration may name other certificate files.
         self.files.follow(&self.args, &self.loaded.config);
-        Ok(())
+        Ok(ReloadOutcome {
+            restart_keys: need_restart,
+        })
     }
 }
 

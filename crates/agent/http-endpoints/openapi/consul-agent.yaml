@@ -162,7 +162,9 @@ paths:
       summary: Reload the configuration
       description: >-
         Makes the agent read its configuration files again. If they are invalid, the response
-        contains the error, and the old configuration stays in effect.
+        contains the error, and the old configuration stays in effect. If changed keys take effect
+        only after a restart, the response header `X-Tribune-Restart-Keys` lists them, separated by
+        commas.
       responses:
         '200': {description: The request succeeded. The body is empty.}
   /v1/agent/metrics:

@@ -182,7 +182,8 @@ pub const RELOAD: Command = Command {
     synopsis: "Reloads the agent's configuration",
     help: "
 Makes the agent read its configuration files again, as SIGHUP does. Some
-settings take effect only after a restart.
+settings take effect only after a restart. If you have changed any of those,
+the command names them in a warning, and still succeeds.
 
     $ {program} reload
 ",
@@ -195,8 +196,15 @@ fn reload(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     // `Console::wait` is not used here, because it would escape the line breaks between the errors
     // in the configuration. The agent has already escaped the text that those errors quote.
-    let reloaded = runtime()?.block_on(client.agent().reload().into_future());
-    reloaded.map_err(|error| Failure::multiline(format!("Error reloading: {error}")))?;
+    let reloaded = runtime()?.block_on(client.agent().reload_with_report().into_future());
+    let report =
+        reloaded.map_err(|error| Failure::multiline(format!("Error reloading: {error}")))?;
     console.line("Configuration reload triggered");
+    if !report.restart_keys.is_empty() {
+        console.notice(&format!(
+            "Warning: restart the agent to apply the changes to these keys: {}",
+            report.restart_keys.join(", ")
+        ));
+    }
     Ok(())
 }

@@ -100,6 +100,8 @@ pub(crate) struct Reply {
     pub(crate) path: String,
     pub(crate) body: Bytes,
     pub(crate) meta: Meta,
+    /// The configuration keys that need a restart. Only the response to a reload lists any.
+    pub(crate) restart_keys: Vec<String>,
 }
 
 impl Reply {

@@ -19,6 +19,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AG
 use hyper::{Request, Response, StatusCode};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
+use tribune_api::agent::RESTART_KEYS_HEADER;
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 
 use super::message::{Call, Meta, Reply};
@@ -272,11 +273,13 @@ impl Transport {
         self.note_obstacle(Obstacle::of_response(call, &response));
         let status = response.status().as_u16();
         let meta = parse_meta(response.headers());
+        let restart_keys = parse_list(response.headers(), RESTART_KEYS_HEADER);
         Ok(Reply {
             status,
             path: call.path.clone(),
             body: response.into_body(),
             meta,
+            restart_keys,
         })
     }
 
@@ -356,8 +359,13 @@ fn parse_meta(headers: &HeaderMap) -> Meta {
         known_leader: text("X-Consul-KnownLeader") == Some("true"),
         last_contact_ms: number("X-Consul-LastContact"),
         filtered_by_acl: text("X-Consul-Results-Filtered-By-ACLs") == Some("true"),
-        unanswered_datacenters: text(UNANSWERED_HEADER)
-            .map(|names| names.split(',').map(str::to_owned).collect())
-            .unwrap_or_default(),
+        unanswered_datacenters: parse_list(headers, UNANSWERED_HEADER),
     }
+}
+
+/// Returns the comma-separated items of a header. The list is empty if the header is missing.
+fn parse_list(headers: &HeaderMap, name: &str) -> Vec<String> {
+    let text = headers.get(name).and_then(|value| value.to_str().ok());
+    text.map(|items| items.split(',').map(str::to_owned).collect())
+        .unwrap_or_default()
 }

@@ -106,7 +106,14 @@ impl LongWork {
 
 /// A request to reload the configuration. It consists only of the channel on which the result is
 /// sent back. If the reload fails, the old configuration stays active.
-pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
+pub type ReloadRequest = oneshot::Sender<Result<ReloadOutcome, ReloadError>>;
+
+/// What remains to be done after a successful reload.
+#[derive(Debug, Default)]
+pub struct ReloadOutcome {
+    /// The configuration keys whose new value takes effect only after a restart.
+    pub restart_keys: Vec<&'static str>,
+}
 
 /// Why a reload has failed. Any part of the agent may be the cause.
 #[derive(Debug, thiserror::Error)]

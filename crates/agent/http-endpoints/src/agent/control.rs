@@ -4,8 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::header::HeaderName;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
+use tribune_api::agent::RESTART_KEYS_HEADER;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_base::task::boxed;
@@ -43,7 +45,8 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 }
 
 /// Reloads the configuration. Responds once the new one is active, or with the error that kept the
-/// old one in place.
+/// old one in place. A header names the keys that need a restart, because Consul's clients expect
+/// an empty body.
 pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
     let (result_sender, result_receiver) = oneshot::channel();
@@ -53,8 +56,12 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
         .await
         .map_err(|_| stopping())?;
     let reloaded = result_receiver.await.map_err(|_| stopping())?;
-    reloaded.map_err(|error| HttpError::internal(error.to_string()))?;
-    Ok(Reply::done())
+    let outcome = reloaded.map_err(|error| HttpError::internal(error.to_string()))?;
+    if outcome.restart_keys.is_empty() {
+        return Ok(Reply::done());
+    }
+    let header = HeaderName::from_static(RESTART_KEYS_HEADER);
+    Ok(Reply::done().with_text(header, &outcome.restart_keys.join(",")))
 }
 
 /// Joins the LAN gossip pool through the agent at the given address. With `wan`, joins the pool of

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::string::string_regex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tribune_http_api::api::lifecycle::ReloadRequest;
+use tribune_http_api::api::lifecycle::{ReloadOutcome, ReloadRequest};
 use tribune_http_api::api::parts::AgentParts;
 use tribune_http_api::route::Route;
 use tribune_http_endpoints::ROUTES;
@@ -133,7 +133,7 @@ fn parts(tasks: &mut JoinSet<()>) -> AgentParts {
     tasks.spawn(async move {
         while let Some(answer) = requests.recv().await {
             // The caller may be gone.
-            let _ = answer.send(Ok(()));
+            let _ = answer.send(Ok(ReloadOutcome::default()));
         }
     });
     parts_of(reload)

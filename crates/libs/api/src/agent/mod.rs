@@ -18,6 +18,10 @@ use crate::health::HealthCheck;
 use crate::json::is_default;
 pub use crate::service::{AgentService, ServiceDefinition};
 
+/// In the response to a reload, this header lists the changed configuration keys that take effect
+/// only after a restart, separated by commas. The header is absent if there are none.
+pub const RESTART_KEYS_HEADER: &str = "x-tribune-restart-keys";
+
 /// `agent/health/service/id|name`: a service with the aggregated status of its checks.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/agent/service.txt.

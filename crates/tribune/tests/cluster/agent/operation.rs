@@ -1,9 +1,10 @@
 //! Operating a real agent: reload, the log as a stream, HTTPS and unix sockets.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
@@ -99,6 +100,45 @@ fn a_reload_applies_a_valid_file_and_ignores_an_invalid_one() {
     eventually(&agent, "/v1/agent/services", |body| {
         body.contains("\"by_signal\"")
     });
+}
+
+/// Runs the `reload` command of the program at `path`, which must succeed with Consul's output.
+/// Returns what the command prints to standard error.
+fn reload_warnings(path: &Path, agent: &Agent) -> String {
+    let mut command = tribune_testkit::command(path);
+    command.args(["reload", &format!("-http-addr={}", agent.http)]);
+    let output = command.output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(output.stdout, b"Configuration reload triggered\n");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn reload_names_the_changed_keys_that_need_a_restart() {
+    let folder = Folder::new();
+    let tribune = program_path();
+    let consul = folder.path("consul");
+    std::os::unix::fs::symlink(&tribune, &consul).unwrap();
+    folder.write("");
+    let agent = folder.start();
+
+    folder.write("service { name = \"web\" }");
+    assert_eq!(reload_warnings(&tribune, &agent), "");
+
+    folder.write("domain = \"example\"\nenable_local_script_checks = true");
+    let warning = reload_warnings(&tribune, &agent);
+    let keys = warning
+        .strip_prefix("Warning: restart the agent to apply the changes to these keys: ")
+        .expect(&warning);
+    let keys: BTreeSet<&str> = keys.trim_end().split(", ").collect();
+    assert_eq!(keys, ["domain", "enable_local_script_checks"].into());
+    // The keys still need a restart at the next reload.
+    assert_eq!(reload_warnings(&tribune, &agent), warning);
+    assert_eq!(reload_warnings(&consul, &agent), "");
+    reload(&agent);
+
+    folder.write("");
+    assert_eq!(reload_warnings(&tribune, &agent), "");
 }
 
 /// Reads the list of services every millisecond. Returns the number of answers, or what was

@@ -4,7 +4,7 @@ use std::io;
 
 use tribune_cli_base::Console;
 
-use super::{Stream, check_refused, run_as};
+use super::{Stream, check_refused, run_as, run_with_answer};
 
 #[test]
 fn notices_and_hints_are_left_out_under_the_name_consul() {
@@ -109,4 +109,11 @@ fn register_warns_about_a_file_without_a_service() {
         assert!(errors.contains(part), "{errors}");
     }
     assert_eq!(run_as("consul", &line), (0, String::new(), String::new()));
+}
+
+#[test]
+fn reload_does_not_warn_if_the_agent_names_no_keys() {
+    let (code, output, errors) = run_with_answer("tribune", "reload", "");
+    assert_eq!((code, errors.text().as_str()), (0, ""));
+    assert_eq!(output.text(), "Configuration reload triggered\n");
 }
