@@ -213,7 +213,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         &plan,
         primary_change,
     ));
-    console.print(&removal_advice(&removed, lowered_bootstrap_expect));
+    console.print(&removal_advice(
+        console.program(),
+        &removed,
+        lowered_bootstrap_expect,
+    ));
     let has_new_servers = is_first_run || plan.servers != earlier_servers;
     if has_new_servers && let Some(warning) = even_servers_warning(plan.servers.len()) {
         console.error_lines(&warning);
@@ -365,14 +369,18 @@ fn lower_bootstrap_expect(out: &Folder, plan: &ClusterPlan) -> Result<bool, Fail
     Ok(has_changed)
 }
 
-/// Tells the operator how to finish removing servers. `lowered_to` is the number of remaining
-/// servers if this run has lowered `bootstrap_expect`.
-fn removal_advice(removed: &[String], lowered_to: Option<usize>) -> String {
+/// Tells the operator how to finish removing servers, which may or may not have left the cluster
+/// already. `lowered_to` is the number of remaining servers if this run has lowered
+/// `bootstrap_expect`.
+fn removal_advice(program: &str, removed: &[String], lowered_to: Option<usize>) -> String {
     let mut text = String::new();
     for server in removed {
         let folder = server_folder(server);
-        text +=
-            &format!("Removed {server}: run `leave` there, and delete its directory {folder}.\n");
+        text += &format!(
+            "Removed {server} from the configuration. Delete its directory {folder}.\n\
+             If the server is still in the cluster, run `{program} leave` on it, or\n\
+             `{program} force-leave {folder}` on another machine if it has failed.\n"
+        );
     }
     match lowered_to {
         None => text,

@@ -311,6 +311,17 @@ fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
 }
 
 #[test]
+fn the_advice_for_a_removed_server_holds_whether_or_not_it_has_left() {
+    let dir = temp_dir();
+    run(dir.path(), "setup -out=out -servers=a,b,c,d");
+    let said = run(dir.path(), "setup -out=out -remove=d");
+    let advice = "Removed d from the configuration. Delete its directory server-d.\n\
+                  If the server is still in the cluster, run `tribune leave` on it, or\n\
+                  `tribune force-leave server-d` on another machine if it has failed.\n";
+    assert!(said.contains(advice), "{said}");
+}
+
+#[test]
 fn removing_servers_lowers_bootstrap_expect_but_never_to_one() {
     let dir = temp_dir();
     let ip = |host| Ipv4Addr::new(10, 0, 0, host);
