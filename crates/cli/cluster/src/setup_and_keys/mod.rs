@@ -4,5 +4,6 @@ pub mod keygen;
 pub mod keyring;
 pub mod setup;
 mod setup_files;
+mod setup_join_token;
 mod setup_primary;
 pub mod tls;

@@ -6,8 +6,8 @@
 //! A run loads or creates the plan, applies the flags to it, writes the directories, saves the
 //! plan, and tells the operator what to do next. Invariants:
 //! - The CA's key is never written to an agent's directory.
-//! - In an existing configuration, a later run changes only the gossip key, `retry_join` and
-//!   `bootstrap_expect`.
+//! - In an existing configuration, a later run changes only the gossip key, the join token,
+//!   `retry_join` and `bootstrap_expect`.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -32,6 +32,7 @@ use super::setup_files::{
     CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder,
     with_lower_bootstrap_expect,
 };
+use super::setup_join_token;
 use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
 
@@ -84,6 +85,12 @@ the directory of the first one as -primary:
             "encrypt",
             "The gossip key to write into all directories, for example after rotating it.",
         ),
+        Flag::text(
+            "join-token",
+            "The SecretID of the token with which new client agents join, for example to replace \
+             one that has leaked. In a running cluster, first create the token with the policy \
+             tribune-new-node. By default, the first run generates one.",
+        ),
         Flag::uint(
             "days",
             "The number of days for which new server certificates are valid. Defaults to 365.",
@@ -97,7 +104,7 @@ the directory of the first one as -primary:
 const PLAN: &str = "ca/setup.json";
 pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";
 pub(super) const CA_KEY: &str = "ca/ca-key.pem";
-const CLIENTS: &str = "clients";
+pub(super) const CLIENTS: &str = "clients";
 
 const SERVER_VALID_DAYS_DEFAULT: u64 = 365;
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
@@ -170,8 +177,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let primary_change = setup_primary::update(&out, flags, &mut plan, is_first_run)?;
     let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named_servers, flags)?;
+    let join_token = setup_join_token::from_flag(console, flags, &plan)?;
     let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
     let has_new_key = is_key_changed && !is_first_run;
+    let is_join_token_changed = match join_token {
+        Some(secret) => setup_join_token::replace(&out, &mut plan, secret)?,
+        None => false,
+    };
+    let has_new_join_token = is_join_token_changed && !is_first_run;
 
     let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
@@ -197,9 +210,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
+    if has_new_join_token {
+        console.print(&setup_join_token::advice(console.program(), &out));
+    }
     // Without changed directories, `summary` says "Nothing to do". That would be wrong if the
-    // gossip key or the primary datacenter has changed.
-    let has_other_changes = has_new_key || primary_change.is_some();
+    // gossip key, the join token or the primary datacenter has changed.
+    let has_other_changes = has_new_key || has_new_join_token || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
             console.program(),
@@ -686,7 +702,7 @@ fn expires_soon(pem: &str) -> bool {
 pub(super) struct Folder(pub PathBuf);
 
 impl Folder {
-    fn subfolder(&self, name: &str) -> Folder {
+    pub fn subfolder(&self, name: &str) -> Folder {
         Folder(self.0.join(name))
     }
 

@@ -17,6 +17,9 @@ pub(super) const CERTIFICATE: &str = "secrets/server.pem";
 pub(super) const KEY: &str = "secrets/server-key.pem";
 pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
+/// The description of the token with which new client agents get their certificates.
+pub(super) const JOIN_TOKEN_DESCRIPTION: &str = "New client agents";
+
 /// The id of the built-in policy that allows everything.
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
@@ -191,7 +194,7 @@ acl {{
             }, {
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": self.new_node_token,
-                "Description": "New client agents",
+                "Description": JOIN_TOKEN_DESCRIPTION,
                 "Policies": [{ "ID": policy }],
             }],
         });

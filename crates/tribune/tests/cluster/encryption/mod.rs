@@ -1,6 +1,7 @@
 //! TLS between agents, the keys of gossip, and the certificates from `setup`.
 
 mod chains;
+mod join_token;
 mod keyring;
 mod refusals;
 mod rollout;

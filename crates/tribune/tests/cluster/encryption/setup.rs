@@ -12,7 +12,7 @@ use crate::support::network::Network;
 const OTHER_ID: &str = "11111111-2222-3333-4444-555555555555";
 
 /// Runs `setup`, and returns the management token if it shows one.
-fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
+pub fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
     let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
     let output = run(
         folder,
@@ -40,7 +40,7 @@ pub fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Age
     Agent::spawn("agent", &mut run, (ip, 8500).into(), None).expect("it starts")
 }
 
-fn start_client(before: &[&str], folder: &Path, ip: Ipv4Addr, name: &str) -> Agent {
+pub fn start_client(before: &[&str], folder: &Path, ip: Ipv4Addr, name: &str) -> Agent {
     let data = folder.join(ip.to_string());
     let flags = [
         format!("-node={name}"),
@@ -57,7 +57,7 @@ fn start_client(before: &[&str], folder: &Path, ip: Ipv4Addr, name: &str) -> Age
 }
 
 /// The files below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(folder)
         .expect("a folder")
         .map(|it| it.expect("a file").path());

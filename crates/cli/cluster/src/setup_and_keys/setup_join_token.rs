@@ -1,0 +1,142 @@
+//! `setup -join-token`: replaces the join token, with which new client agents get their
+//! certificates, in the files that `setup` has written.
+//!
+//! `setup` never contacts the cluster. The operator deletes the old token and creates the new one
+//! there, and passes its secret to `setup`.
+//! Invariant: no message contains a secret.
+
+use serde::Deserialize;
+use tribune_api::acl::Token;
+use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_config::hcl;
+use uuid::Uuid;
+
+use super::setup::{CLIENTS, Folder};
+use super::setup_files::{
+    CONFIG, ClusterPlan, FIRST_TOKENS, JOIN_TOKEN_DESCRIPTION, server_folder,
+};
+
+/// Returns the secret from the `-join-token` flag, if the flag is given.
+///
+/// Every client machine gets the join token, so this refuses the secret of any other token that
+/// `setup` knows of.
+pub(super) fn from_flag(
+    console: &Console,
+    flags: &Parsed,
+    plan: &ClusterPlan,
+) -> Result<Option<Uuid>, Failure> {
+    let Some(text) = flags.text("join-token") else {
+        return Ok(None);
+    };
+    // The servers compare secrets as strings, so another spelling of a UUID is another secret.
+    let secret = Uuid::parse_str(text)
+        .ok()
+        .filter(|secret| secret.to_string() == text)
+        .ok_or_else(|| {
+            Failure::text("-join-token needs the SecretID of a token, which is a lowercase UUID")
+        })?;
+
+    let replication_token = plan
+        .primary
+        .as_ref()
+        .map(|primary| primary.replication_token);
+    let is_server_token = secret == plan.dns_token
+        || secret == plan.recovery_token
+        || Some(secret) == replication_token;
+    let is_operator_token = console.variable("CONSUL_HTTP_TOKEN").as_deref() == Some(text);
+    if is_server_token || is_operator_token {
+        return Err(Failure::text(
+            "-join-token: this token already has another use, and every client machine would get \
+             it: create a separate token",
+        ));
+    }
+    Ok(Some(secret))
+}
+
+/// Writes `secret` into `plan`, and into the existing files that hold the join token. Returns true
+/// if any of them had another token.
+pub(super) fn replace(out: &Folder, plan: &mut ClusterPlan, secret: Uuid) -> Result<bool, Failure> {
+    let mut has_changed = plan.new_node_token != secret;
+    has_changed |= replace_in_file(&out.subfolder(CLIENTS), CONFIG, secret, secret_in_config)?;
+    // Servers that start without data create the tokens in this file, which would make the old
+    // token valid again.
+    for server in &plan.servers {
+        let folder = out.subfolder(&server_folder(server));
+        has_changed |= replace_in_file(&folder, FIRST_TOKENS, secret, secret_in_first_tokens)?;
+    }
+    plan.new_node_token = secret;
+    Ok(has_changed)
+}
+
+/// Replaces the join token in the file `name`, if that exists, and keeps the rest of its text.
+/// Returns true if the file has changed.
+///
+/// `find_secret` reads the old token from the file. The saved settings may have a different one,
+/// because somebody may have edited the file by hand.
+fn replace_in_file(
+    folder: &Folder,
+    name: &str,
+    secret: Uuid,
+    find_secret: fn(&str) -> Option<String>,
+) -> Result<bool, Failure> {
+    let Some(text) = folder.read(name)? else {
+        return Ok(false);
+    };
+    // Some editors put a byte order mark at the start of a file.
+    let found = find_secret(text.trim_start_matches('\u{feff}'));
+    let Some(old_secret) = found.filter(|old_secret| !old_secret.is_empty()) else {
+        return Err(Failure::text(format!(
+            "-join-token: {} is damaged or contains no join token: correct or delete the file, \
+             and run setup again",
+            folder.0.join(name).display()
+        )));
+    };
+    let new_text = text.replace(&format!("\"{old_secret}\""), &format!("\"{secret}\""));
+    if new_text == text {
+        return Ok(false);
+    }
+    folder.write(name, &new_text)?;
+    Ok(true)
+}
+
+/// Returns `auto_encrypt.token` from a client agent's configuration.
+fn secret_in_config(text: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct ClientConfig {
+        auto_encrypt: AutoEncrypt,
+    }
+    #[derive(Deserialize)]
+    struct AutoEncrypt {
+        token: String,
+    }
+
+    let settings = hcl::parse(text).ok()?.to_json();
+    let config = ClientConfig::deserialize(&settings).ok()?;
+    Some(config.auto_encrypt.token)
+}
+
+/// Returns the secret of the join token from the file with a cluster's first tokens.
+fn secret_in_first_tokens(text: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct FirstTokens {
+        tokens: Vec<Token>,
+    }
+
+    let file: FirstTokens = serde_json::from_slice(text.as_bytes()).ok()?;
+    let token = file
+        .tokens
+        .iter()
+        .find(|token| token.description == JOIN_TOKEN_DESCRIPTION)?;
+    Some(token.secret_id.expose().to_owned())
+}
+
+/// Tells the operator what to do after the join token has been replaced.
+pub(super) fn advice(program: &str, out: &Folder) -> String {
+    format!(
+        "Wrote the new join token to {}.\n\
+         Copy that file to the client machines. Running agents need no restart.\n\
+         The old token works until it is deleted with `{program} acl token delete`.\n",
+        out.0.join(CLIENTS).join(CONFIG).display()
+    )
+}
