@@ -131,7 +131,10 @@ fn reload_names_the_changed_keys_that_need_a_restart() {
         .strip_prefix("Warning: restart the agent to apply the changes to these keys: ")
         .expect(&warning);
     let keys: BTreeSet<&str> = keys.trim_end().split(", ").collect();
-    assert_eq!(keys, ["domain", "enable_local_script_checks"].into());
+    assert_eq!(
+        keys,
+        BTreeSet::from(["domain", "enable_local_script_checks"])
+    );
     // The keys still need a restart at the next reload.
     assert_eq!(reload_warnings(&tribune, &agent), warning);
     assert_eq!(reload_warnings(&consul, &agent), "");
