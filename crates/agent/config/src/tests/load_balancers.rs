@@ -46,6 +46,44 @@ fn in_a_plain_block_the_last_value_of_a_key_counts() {
 }
 
 #[test]
+fn a_block_is_a_front_door_if_a_plain_balancer_cannot_hold_its_settings() {
+    let route = r#"{ host = "a.org", service = "a" }"#;
+    let with_hosts = r#"{ host = ["a.org", "b.org"], service = "a" }"#;
+    let with_methods = r#"{ methods = ["GET"], service = "a" }"#;
+    for (keys, is_front_door) in [
+        ("routes = []".to_owned(), false),
+        ("request_id = false".to_owned(), false),
+        ("request_id = true".to_owned(), true),
+        (format!("routes = [{route}]"), false),
+        (format!("routes = [{route}, {with_hosts}]"), true),
+        (format!("routes = [{route}, {with_methods}]"), true),
+        // A single block is not a list, whereas repeated blocks are.
+        (format!("routes {route}"), true),
+        (format!("routes {route} routes {route}"), false),
+        (format!("routes {with_hosts} routes {route}"), true),
+        // A later assignment replaces the earlier value.
+        (format!("routes {route} routes = [{route}]"), false),
+        (format!("routes = [{with_hosts}] routes = [{route}]"), false),
+        ("request_id = true request_id = false".to_owned(), false),
+    ] {
+        let config = block(&format!(r#"listen = ":80" service = "web" {keys}"#)).unwrap();
+        assert_eq!(!config.front_doors.is_empty(), is_front_door, "{keys}");
+        assert_eq!(config.load_balancers.is_empty(), is_front_door, "{keys}");
+    }
+}
+
+#[test]
+fn routes_of_the_wrong_type_are_refused() {
+    for (routes, expected) in [
+        (r#""web""#, "routes[0] must be a block"),
+        (r#"[{ path = 5, service = "a" }]"#, "routes[0].path"),
+    ] {
+        let error = block(&format!(r#"listen = ":80" routes = {routes}"#)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn json_describes_the_same_front_door() {
     let keys =
         json!({ "listen": ":80", "routes_from_tags": true, "access_log": { "format": "json" } });

@@ -117,19 +117,16 @@ fn parse_basic_settings(
 
 /// Converts a `load_balancer` block to JSON.
 ///
-/// For a front door (a balancer with routes), the values of a repeated key are collected into a
-/// list, because its parser accepts repeated inner blocks. The parser of a plain balancer does not
-/// expect such lists, so it gets only the last value.
+/// If a key is repeated, its last value counts, as elsewhere in the configuration. The exception is
+/// a block whose last values describe a front door. A front door's lists may be written as repeated
+/// inner blocks, so there the values of a repeated key are collected into a list.
 pub(crate) fn to_json(block: &Value) -> Json {
-    let plain = block.to_json();
-    let with_blocks = block.to_json_with_blocks();
-    // The block describes a front door (a balancer with routes) if it has a setting that only front
-    // doors support. Look in both `plain` and `with_blocks`, because a repeated key has only its
-    // last value in the first, and a list of all its values in the second. Only the keys of
-    // `with_blocks` count, because a repeated `host` looks like a list of hosts there.
-    let is_front_door = front_door::Settings::is_used_by(&plain)
-        || front_door::Settings::has_advanced_key(&with_blocks);
-    if is_front_door { with_blocks } else { plain }
+    let last_values = block.to_json();
+    if front_door::Settings::is_used_by(&last_values) {
+        block.to_json_with_blocks()
+    } else {
+        last_values
+    }
 }
 
 /// Reads an agent's `load_balancer` blocks. On a server, each block must set `allow_on_server`, so

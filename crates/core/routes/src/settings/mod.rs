@@ -1,9 +1,9 @@
 //! Reads the advanced settings of a `load_balancer` configuration block: routes, extra listeners,
 //! certificates and logs. In the code, `front_door` is the name for these advanced settings.
 //!
-//! `Settings::split` takes the advanced settings (`KEYS`) out of the block. The remaining, basic
-//! settings go to `LoadBalancer::parse`. The key `routes` stays with the basic settings only if it
-//! is a list of simple routes, and the block has no other advanced setting.
+//! `Settings::split` takes the advanced settings out of the block. The remaining, basic settings go
+//! to `LoadBalancer::parse`. `Settings::is_used_by` alone decides whether a block has advanced
+//! settings. If it has, they include `routes`.
 //!
 //! Invariant: a block without advanced settings reaches the balancer as it was written, except that
 //! their keys are removed if they are present but empty.
@@ -18,8 +18,10 @@ mod routes;
 mod steps;
 
 use ipnet::IpNet;
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 use tribune_api::suggestions::edit_distance;
+use tribune_balancer_core::route::Route as PlainRoute;
 use tribune_sorted::SortedMap;
 
 pub use self::allowed_hosts::{AllowedHosts, Claim};
@@ -143,27 +145,11 @@ pub struct SplitBlock {
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if this crate must read a `load_balancer` configuration block because
-    /// `LoadBalancer::parse` cannot: it has an advanced key, or a route with a list of hosts.
+    /// True if a `load_balancer` configuration block describes a front door. That is the case if it
+    /// has a setting that a plain `LoadBalancer` cannot hold. Empty values do not count.
     pub fn is_used_by(block: &Value) -> bool {
-        let routes = block.get("routes").and_then(Value::as_array);
-        Settings::has_advanced_key(block) || routes.into_iter().flatten().any(has_host_list)
-    }
-
-    /// True if a `load_balancer` configuration block has a key that `LoadBalancer::parse` cannot
-    /// read, such as `routes_from_tags` or `acme`. Empty values do not count.
-    pub fn has_advanced_key(block: &Value) -> bool {
-        let has_advanced_routes = match block.get("routes") {
-            Some(Value::Array(routes)) => routes.iter().any(is_advanced_route),
-            // `routes` counts as an advanced setting if it is a single object instead of a list,
-            // because `LoadBalancer::parse` cannot read that form.
-            other => other.is_some_and(Value::is_object),
-        };
-        has_advanced_routes
-            || KEYS
-                .iter()
-                .filter_map(|key| block.get(key))
-                .any(block::is_set)
+        let mut members = block.as_object().into_iter().flatten();
+        members.any(|(key, value)| block::is_set(value) && is_advanced(key, value))
     }
 
     /// Splits a `load_balancer` configuration block into the advanced settings that this crate
@@ -343,18 +329,13 @@ fn fill_in_required_keys(rest: &mut Map<String, Value>, settings: &Settings) {
     }
 }
 
-/// True if an entry of the setting `routes` has a key other than `host`, `path` and `service`,
-/// which are all that `LoadBalancer::parse` understands.
-fn is_advanced_route(route: &Value) -> bool {
-    let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
-    route
-        .as_object()
-        .is_some_and(|route| !route.keys().all(is_plain_key))
-}
-
-/// True if a route's `host` is a list. `LoadBalancer::parse` accepts only a string there.
-fn has_host_list(route: &Value) -> bool {
-    route.get("host").is_some_and(Value::is_array)
+/// True if a plain `LoadBalancer` cannot hold this setting. Both kinds of balancer have `routes`,
+/// so for that key the plain balancer's own type decides which values it can hold.
+fn is_advanced(key: &str, value: &Value) -> bool {
+    match key {
+        "routes" => Vec::<PlainRoute>::deserialize(value).is_err(),
+        _ => KEYS.contains(&key),
+    }
 }
 
 /// True if `url` is `allowed` itself, or has a path below it that cannot climb back out.
