@@ -12,21 +12,17 @@ use std::fmt::Display;
 use tribune_api::messages::REVOCATION_PENDING;
 use tribune_api::operator::copies::{Difference, Differences};
 use tribune_mesh_model::kind;
-use tribune_mesh_rules::intention::merge;
-use tribune_state::acl::{
-    ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Need, Resource,
-};
+use tribune_state::acl::{ANONYMOUS_ID, Access, AclKind, Need, Resource};
 use tribune_state::replication::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
 use tribune_state::{Permissions, View};
 
+use crate::contents::Contents;
 use crate::logins::awaits_primary;
 
 /// A message about the replication status names at most this many differing rows.
 const NAMES_MAX: usize = 10;
 /// A list of differences shows at most this many rows.
 const ROWS_MAX: usize = 1000;
-/// A list of differences shows at most this many characters of each row's content.
-const CONTENT_CHARS_MAX: usize = 1000;
 
 /// Returns a status message about the rows in `scope` that differ between this datacenter and the
 /// one that it replicates from. Returns `None` if no difference is recorded.
@@ -296,13 +292,14 @@ pub(crate) fn add(
     differences.count += 1;
     if can_list(differences, permissions, sides.id) {
         let (kind, name) = name_of(sides.id, sides.copy.or(sides.source));
+        let contents = Contents::describe(view.acl(), &sides);
         differences.rows.push(Difference {
             kind,
             name,
             source: sides.source_name.to_owned(),
             state: sides.state.to_owned(),
-            copy_content: sides.copy.map(|row| content(view.acl(), row)),
-            source_content: sides.source.map(|row| content(view.acl(), row)),
+            copy_content: contents.copy,
+            source_content: contents.source,
         });
     }
 }
@@ -341,70 +338,4 @@ fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {
         (RowId::Entry(key), _) => (key.kind.clone(), key.name.clone()),
         (RowId::Key(key), _) => ("key".to_owned(), key.to_string()),
     }
-}
-
-/// Describes the content of a row. The description never contains the secret of a token.
-fn content(tables: &AclTables, row: &CopiedRow) -> String {
-    let text = match row {
-        CopiedRow::Acl(row) => access_content(tables, row),
-        CopiedRow::Entry(row) if row.kind == kind::INTENTIONS => merge::summary(row),
-        CopiedRow::Entry(row) => row.json.expose().clone(),
-        CopiedRow::Key(row) => String::from_utf8_lossy(row.value()).into_owned(),
-    };
-    let mut shown: String = text.chars().take(CONTENT_CHARS_MAX).collect();
-    if shown.len() < text.len() {
-        shown.push_str("...");
-    }
-    shown
-}
-
-/// Describes an ACL row by its name, its description, and its rules or grants.
-fn access_content(tables: &AclTables, row: &AclRow) -> String {
-    if let Details::Policy(policy) = &row.details {
-        let content = with_title(row, policy.text.trim());
-        let datacenters = policy.datacenters.join(", ");
-        if datacenters.is_empty() {
-            return content;
-        }
-        return format!("{content}, in {datacenters}");
-    }
-
-    let grants = row
-        .grants()
-        .iter()
-        .map(|grant| describe_grant(tables, grant))
-        .collect::<Vec<_>>()
-        .join(", ");
-    if grants.is_empty() {
-        with_title(row, "no permissions")
-    } else {
-        // `describe_grant` formats a templated policy as "{kind} {name}". If the name is empty, the
-        // text ends with a space, so trim it.
-        with_title(row, grants.trim_end())
-    }
-}
-
-/// Puts the quoted name and description of a row, if it has any, in front of `rules_text`.
-fn with_title(row: &AclRow, rules_text: &str) -> String {
-    let title: Vec<_> = [&row.name, &row.description]
-        .into_iter()
-        .filter(|text| !text.is_empty())
-        .map(|text| format!("{text:?}"))
-        .collect();
-    if title.is_empty() {
-        rules_text.to_owned()
-    } else {
-        format!("{} with {rules_text}", title.join(" "))
-    }
-}
-
-fn describe_grant(tables: &AclTables, grant: &Grant) -> String {
-    if let Grant::Link { kind, id, .. } = grant {
-        let name = tables.linked(grant).map_or(id, |linked| &linked.name);
-        return format!("{} {name}", kind.noun());
-    }
-    grant
-        .template()
-        .map(|(kind, name, _)| format!("{kind} {name}"))
-        .unwrap_or_default()
 }

@@ -8,6 +8,7 @@
 )]
 
 mod access;
+mod contents;
 mod earlier;
 mod expiry;
 mod intentions;
