@@ -45,6 +45,7 @@ pages! {
     GETTING_STARTED = "user/getting-started";
     PROBLEMS = "reference/problems";
     PRODUCTION = "user/production";
+    REPLICATION_CONFLICTS = "user/datacenters/copies";
 }
 
 impl Page {

@@ -12,7 +12,7 @@ use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_api::visible;
 use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Page, Parsed, Run};
 use tribune_client::raw;
 
 pub const COPIES: Command = Command {
@@ -39,6 +39,9 @@ newer versions, -keep=copy requires those names, or `'*'` for all conflicts.
 
     $ {program} operator copies -datacenter=west -keep=copy
     $ {program} operator copies -datacenter=west -keep=source key/app/color
+
+In the command's output, a \"copy\" is a replica, a \"row\" is a replicated object
+such as a key or a token, and to \"settle\" a row is to resolve its conflict.
 ",
     flags: &[
         FORMAT_FLAG,
@@ -84,8 +87,6 @@ acl.enable_token_replication is off.
 /// may just mean that the replicating datacenter is still storing a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
-/// The exit code if the command could not do its work.
-const EXIT_FAILED: u8 = 1;
 /// The exit code if replicated data differs between two datacenters, or if a dry run finds
 /// something that would keep a datacenter from becoming the primary.
 const EXIT_FINDINGS: u8 = 2;
@@ -143,7 +144,23 @@ fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failu
             describe(settled)
         )
     });
+    if !as_json {
+        console.hint(&resolved_hint(keep, &settled));
+    }
     Ok(())
+}
+
+/// Explains what `settle` has done in the words of the manual. The sentences of the command's
+/// output keep their older words, because scripts match them.
+fn resolved_hint(keep: Side, settled: &Differences) -> String {
+    let datacenter = visible::line(&settled.datacenter);
+    let count = settled.count;
+    let conflicts = if count == 1 { "conflict" } else { "conflicts" };
+    let winner = match keep {
+        Side::Copy => format!("the replica in {datacenter}"),
+        Side::Source => "the source".to_owned(),
+    };
+    format!("Resolved {count} {conflicts} in favor of {winner}.")
 }
 
 /// Shows the replicated rows in which a datacenter differs from the one that it replicates. This
@@ -184,37 +201,52 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if error_lines.is_empty() {
         if !as_json {
             console.line("No copy keeps a row that differs from its source");
+            console.hint("There are no replication conflicts.");
         }
         return Ok(());
     }
-    Err(failure_for_problems(&error_lines, &by_datacenter))
-}
-
-/// Reports `problems`, with an exit code that tells whether any rows differ.
-fn failure_for_problems(problems: &[String], by_datacenter: &[Differences]) -> Failure {
     let has_differences = by_datacenter
         .iter()
         .any(|differences| differences.count > 0);
-    let code = if has_differences {
-        EXIT_FINDINGS
-    } else {
-        EXIT_FAILED
-    };
-    Failure {
-        code,
-        ..Failure::multiline(problems.join("\n"))
+    if !has_differences {
+        return Err(Failure::multiline(error_lines.join("\n")));
     }
+    console.error_lines(&error_lines.join("\n"));
+    if !as_json && by_datacenter.iter().any(needs_decision) {
+        console.hint(&conflicts_hint());
+    }
+    Err(Failure::code(EXIT_FINDINGS))
+}
+
+/// Explains a list of conflicts in the words of the manual.
+fn conflicts_hint() -> String {
+    format!(
+        "A \"copy\" is a replica, and a \"row\" is a replicated object, such as a key or a token.\n\
+         To resolve (\"settle\") the conflicts, keep the replica's versions with -keep=copy,\n\
+         or the source's with -keep=source.\n\
+         See {}",
+        Page::REPLICATION_CONFLICTS
+    )
+}
+
+/// True if a row differs for another reason than a pending revocation.
+fn needs_decision(differences: &Differences) -> bool {
+    differences.count > pending_revocations(differences).len()
+}
+
+fn pending_revocations(differences: &Differences) -> Vec<&Difference> {
+    differences
+        .rows
+        .iter()
+        .filter(|row| row.state == REVOCATION_PENDING)
+        .collect()
 }
 
 /// Returns advice on how to resolve the rows in which a datacenter differs from the datacenter that
 /// it replicates.
 fn advice(differences: &Differences) -> Vec<String> {
     let datacenter = &differences.datacenter;
-    let pending: Vec<&Difference> = differences
-        .rows
-        .iter()
-        .filter(|row| row.state == REVOCATION_PENDING)
-        .collect();
+    let pending = pending_revocations(differences);
     let mut lines = Vec::new();
     if let Some(Difference { source, .. }) = pending.first() {
         lines.push(format!(

@@ -46,6 +46,11 @@ key/app/color: the copy keeps its version
   dc2: green
   dc1: blue
 Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
+
+A \"copy\" is a replica, and a \"row\" is a replicated object, such as a key or a token.
+To resolve (\"settle\") the conflicts, keep the replica's versions with -keep=copy,
+or the source's with -keep=source.
+See docs/user/datacenters/copies.md
 ",
         revoked.accessor
     );
@@ -88,7 +93,7 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
         &sites
             .command("operator copies", "-datacenter=dc2 -keep=copy")
             .unwrap(),
-        "2 rows",
+        "2 rows\n\nResolved 2 conflicts in favor of the replica in dc2.",
     );
     assert!(!revoked.works(home));
     assert_has(
@@ -97,7 +102,7 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
     );
     assert_has(
         &sites.command("operator copies", "").unwrap(),
-        "No copy keeps a row",
+        "No copy keeps a row that differs from its source\n\nThere are no replication conflicts.",
     );
 }
 
