@@ -45,7 +45,7 @@ paths:
           description: >-
             Does not list sidecars as services. Instead, the response counts them in the field
             `Sidecars` of the service that they belong to. Each instance then has the worse of its
-            own state and its sidecar's. Any value turns this on, even `false`.
+            own state and its sidecar's.
           schema:
             type: boolean
         - name: offset

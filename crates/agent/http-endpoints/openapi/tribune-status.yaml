@@ -80,7 +80,7 @@ paths:
         - name: fold
           in: query
           description: >-
-            Shows each instance together with its sidecar. Any value turns this on, even `false`.
+            Shows each instance together with its sidecar.
           schema:
             type: boolean
         - name: limit

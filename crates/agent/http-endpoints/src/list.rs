@@ -42,7 +42,7 @@ const ONLY_SLOT: usize = 0;
 
 /// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    if call.params.has("fold") {
+    if call.params.is_on("fold") {
         match page(&api, &call, List::FoldedServices).await {
             // An older server does not know this query. Fall back to the plain list, which shows
             // sidecars as separate services.

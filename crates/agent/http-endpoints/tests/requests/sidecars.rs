@@ -108,6 +108,16 @@ async fn a_folded_list_shows_sidecars_in_the_rows_of_their_services() {
 }
 
 #[tokio::test]
+async fn fold_can_be_set_to_false() {
+    let api = mesh().await;
+    for path in ["list/services", "agent/why/service/db"] {
+        let unfolded = get(&api, path).await;
+        assert_eq!(get(&api, &format!("{path}?fold=false")).await, unfolded);
+        assert_ne!(get(&api, &format!("{path}?fold=true")).await, unfolded);
+    }
+}
+
+#[tokio::test]
 async fn why_service_has_the_details_and_the_sidecar_of_each_instance() {
     let api = mesh().await;
     let instances = &get(&api, "agent/why/service/db?fold").await["Instances"];

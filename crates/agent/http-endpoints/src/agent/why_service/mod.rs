@@ -63,7 +63,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .into_iter()
         .filter(|tag| !tag.is_empty())
         .collect();
-    let with_sidecars = call.params.has("fold");
+    let with_sidecars = call.params.is_on("fold");
     let ServiceRows {
         in_catalog,
         endpoints,
