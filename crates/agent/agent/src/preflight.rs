@@ -18,7 +18,7 @@ use tribune_ordering::Order as _;
 use tribune_server::{IDENTITY_FILE, Identity};
 use tribune_takeover::{Takeover, TakeoverError};
 
-use crate::configured_services::ReloadableProber;
+use crate::configured_services::{self, ReloadableProber};
 use crate::{bootstrap_entries, load_balancers};
 
 /// Checks whether an agent could start with this configuration, and returns the warnings.
@@ -33,6 +33,7 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     warnings.extend(tribune_certificates::auto_encrypt::refused_names(config));
     warnings.extend(check_other_certificates(config)?);
     warnings.extend(bootstrap_entries::warnings(config));
+    warnings.extend(configured_services::proxy_warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     check_gossip_names(config)?;
     check_gossip_label(config)?;

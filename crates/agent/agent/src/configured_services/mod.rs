@@ -45,6 +45,7 @@ pub fn start(
         ..local_service_settings(config, node, random_bytes())
     };
     warn_of_names(config);
+    warn_of_proxies(config);
     let data_dir = config.persistent_dir();
     Local::start(
         settings,
@@ -55,6 +56,24 @@ pub fn start(
         shutdown.clone(),
         tasks,
     )
+}
+
+/// Returns the warnings about the proxies in the configuration files, such as an unknown key in a
+/// proxy's `config`. They are those that a registration through the HTTP API would get.
+pub fn proxy_warnings(config: &RuntimeConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for DeclaredService { definition, .. } in &config.declared.expose().services {
+        for warning in tribune_mesh_rules::warnings::of_service(definition) {
+            warnings.push(format!("service {:?}: {warning}", definition.name));
+        }
+    }
+    warnings
+}
+
+fn warn_of_proxies(config: &RuntimeConfig) {
+    for warning in proxy_warnings(config) {
+        tracing::warn!("{warning}");
+    }
 }
 
 /// Runs the probes of the agent's health checks, with TLS settings that a reload can replace. The
@@ -126,6 +145,7 @@ pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), Request
         .request(Request::Declare(config.declared.expose().clone()))
         .await?;
     warn_of_names(config);
+    warn_of_proxies(config);
     let node_meta = Some(self_registration::node_meta(config).into());
     let discard_check_output = config.checks.discard_output;
     let reloaded = ReloadedSettings {

@@ -784,7 +784,7 @@ fn only_asking_for_an_update_check_gets_a_warning() {
 }
 
 #[test]
-fn the_shell_of_a_docker_check_gets_a_warning() {
+fn the_shell_of_a_check_gets_a_warning() {
     let warnings = |hcl: &str| {
         let hcl = format!("enable_local_script_checks = true\n{hcl}");
         check(&hcl).unwrap().warnings
@@ -794,10 +794,12 @@ fn the_shell_of_a_docker_check_gets_a_warning() {
     assert_eq!(warnings(&without_shell), Vec::<String>::new());
 
     let block = format!(r#"check {{ {docker} shell = "/bin/bash" }}"#);
+    let script = r#"check { name = "disk" args = ["true"] interval = "9s" shell = "sh" }"#;
     let sidecar = format!("connect {{ sidecar_service {{ {block} }} }}");
     let in_service = |inner: &str| format!(r#"service {{ name = "web" port = 80 {inner} }}"#);
     for (hcl, subject) in [
         (block.clone(), r#"check "mem""#),
+        (script.to_owned(), r#"check "disk""#),
         (in_service(&block), r#"a check of service "web""#),
         (in_service(&block.repeat(2)), r#"a check of service "web""#),
         (in_service(&sidecar), r#"a check of service "web""#),

@@ -15,9 +15,9 @@ mod backup;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
 mod consul_agents;
-mod docker_checks;
 pub mod feature_gates;
 pub(crate) mod hardened;
+pub mod ignored_shell;
 mod kv_replication;
 pub(crate) mod load_balancers;
 pub(crate) mod sync;
@@ -249,7 +249,7 @@ pub fn complete(
 
     complete_size_limits(config, findings);
     check_services_and_checks(config, host, findings);
-    docker_checks::warn_of_shells(config.declared.expose(), findings);
+    ignored_shell::warn(config.declared.expose(), findings);
     check_https(config, findings);
     hardened::complete(config, findings);
     cluster::refuse_unsupported(config, settings, host, findings);

@@ -21,6 +21,7 @@ use tribune_api::health::{
     HealthCheck, STATUS_CRITICAL, STATUS_MAINTENANCE, STATUS_PASSING, STATUS_WARNING,
 };
 use tribune_api::messages;
+use tribune_config::validation::ignored_shell;
 use tribune_dns::names;
 use tribune_http_api::audit_lines::notes::AuditNotes;
 use tribune_http_api::audit_lines::sessions::EndingSessions;
@@ -185,7 +186,8 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         .to_owned();
     let name = definition.name.clone();
     let tags = definition.tags.clone();
-    let proxy_warnings = tribune_mesh_rules::warnings::of_service(&definition).join("; ");
+    let mut warnings = tribune_mesh_rules::warnings::of_service(&definition);
+    warnings.extend(ignored_shell::of_service(&definition));
     let definition = Box::new(definition);
     let request = Request::RegisterService {
         definition,
@@ -193,10 +195,18 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     };
     apply_change(&api, &call.caller, &call.notes, local, request).await?;
     names::warn_of_service(&name, &tags.unwrap_or_default());
-    if proxy_warnings.is_empty() {
-        return Ok(Reply::done());
+    Ok(done_with_warnings(&name, &warnings))
+}
+
+/// Returns the response to a successful registration, with the warnings about its settings. The
+/// warnings are logged too, because most clients do not show the headers of a response.
+fn done_with_warnings(name: &str, warnings: &[String]) -> Reply {
+    if warnings.is_empty() {
+        return Reply::done();
     }
-    Ok(access::with_warning(Reply::done(), &proxy_warnings))
+    let text = warnings.join("; ");
+    tracing::warn!(name, "registered with a warning: {text}");
+    access::with_warning(Reply::done(), &text)
 }
 
 /// Applies a change to the agent's services or checks, and returns an empty response.
@@ -261,8 +271,11 @@ pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     check.token = catalog_token(&api, &call.caller, &check.token)
         .expose()
         .to_owned();
+    let name = check.name.clone();
+    let warning = ignored_shell::of_check(&check);
     let request = Request::RegisterCheck(Box::new(check));
-    apply_change(&api, &call.caller, &call.notes, local, request).await
+    apply_change(&api, &call.caller, &call.notes, local, request).await?;
+    Ok(done_with_warnings(&name, warning.as_slice()))
 }
 
 pub async fn deregister_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

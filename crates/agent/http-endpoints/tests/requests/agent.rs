@@ -8,7 +8,7 @@ use tribune_api::messages;
 use tribune_config::keys_and_defaults::{Row, find, rows};
 use tribune_http_api::{Call, answer};
 
-use super::memory::{Agent, api, ask};
+use super::memory::{Agent, api, ask, send};
 
 /// Consul's `DebugConfig`, and in the same form the key that each value comes from.
 const DEFAULTS: &str = include_str!("../../src/agent/debug_config.json");
@@ -219,3 +219,36 @@ const OTHERWISE: &[&str] = &[
     "start_in_standby",
     "limits.request_limits.mode",
 ];
+
+#[tokio::test]
+async fn a_registration_names_the_settings_that_have_no_effect() {
+    let agent = Agent::start().await;
+    let check = json!({ "Name": "c", "TTL": "10m" });
+    let with_shell = json!({ "Name": "c", "TTL": "10m", "Shell": "/bin/bash" });
+    let proxy = json!({
+        "Kind": "connect-proxy", "Name": "p", "Port": 21000, "Check": with_shell,
+        "Proxy": { "DestinationServiceName": "a", "Config": { "protocl": "http" } },
+    });
+    let shell = "shell has no effect";
+    for (kind, body, expected) in [
+        ("check", check.clone(), vec![]),
+        ("check", with_shell.clone(), vec![shell]),
+        ("service", json!({ "Name": "a", "Check": check }), vec![]),
+        (
+            "service",
+            json!({ "Name": "a", "Checks": [with_shell] }),
+            vec![shell],
+        ),
+        ("service", proxy, vec!["Config.protocl", shell]),
+    ] {
+        let path = format!("/v1/agent/{kind}/register");
+        let reply = send(&agent.api, Method::PUT, &path, body.to_string().as_bytes()).await;
+        assert_eq!(reply.status, 200, "{body}");
+        let warning = reply.headers.get("x-tribune-warning");
+        assert_eq!(warning.is_none(), expected.is_empty(), "{body}");
+        for part in expected {
+            assert!(warning.unwrap().to_str().unwrap().contains(part), "{body}");
+        }
+    }
+    agent.stop().await;
+}

@@ -194,6 +194,28 @@ fn validate_and_the_start_name_what_the_servers_will_not_sign() {
 }
 
 #[test]
+fn validate_and_the_start_name_an_unknown_key_in_the_config_of_a_proxy() {
+    const WARNING: &str =
+        r#"service "web": these settings have no effect in this release: Config.protocl"#;
+    let with_key = |key: &str| {
+        let proxy = format!(r#"proxy {{ config {{ {key} = "http" }} }}"#);
+        format!(
+            r#"service {{ name = "web" port = 80 connect {{ sidecar_service {{ {proxy} }} }} }}"#
+        )
+    };
+    let dir = temp_dir();
+    let (is_valid, said) = validate(dir.path(), &with_key("protocol"));
+    assert!(is_valid && !said.contains("no effect"), "{said}");
+
+    let misspelled = with_key("protocl");
+    let (is_valid, said) = validate(dir.path(), &misspelled);
+    assert!(is_valid && said.contains(WARNING), "{said}");
+    let client = AgentCommand::client(program_path(), "c1", &dir.path().join("data"), &[]);
+    let mut client = client.config(&misspelled).spawn().unwrap();
+    client.process.wait_for_log("Config.protocl").unwrap();
+}
+
+#[test]
 fn validate_warns_where_start_in_standby_has_no_effect() {
     for (hcl, warns) in [
         ("server = true", true),

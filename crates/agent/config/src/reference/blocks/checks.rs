@@ -72,8 +72,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
            through `DOCKER_HOST`, or else its usual socket.";
     "check.shell" "string" "none"
         : "Has no effect, because the agent runs `check.args` directly, even in a container. A \
-           Docker check in a configuration file gets a warning if it sets this key. To use a \
-           shell, write `args = [\"/bin/sh\", \"-c\", \"COMMAND\"]`.";
+           check that sets this key gets a warning, even if it is registered through the API. To \
+           use a shell, write `args = [\"/bin/sh\", \"-c\", \"COMMAND\"]`.";
     "check.alias_service" "string" "none"
         : "The ID of a service instance whose health this check mirrors. The instance is on this \
            agent, unless you set `check.alias_node`.";

@@ -6,7 +6,7 @@ pub const PROXY_KEYS: &[BlockKey] = block_keys! {
     "service.proxy.config" "map" "none"
         : "Options of the proxy, which override those in the `service-defaults` and \
            `proxy-defaults` entries. Tribune reads the following keys. Any other key has no \
-           effect, and `tribune validate` does not report it.";
+           effect, and the agent and `tribune validate` warn about it.";
     "service.proxy.config.protocol" "string" "from the configuration entries, or `\"tcp\"`"
         : "The protocol of a sidecar's application: `\"tcp\"`, `\"http\"`, `\"http2\"` or \
            `\"grpc\"`. Prefer to set it in the `service-defaults` entry, where callers see it too.";
