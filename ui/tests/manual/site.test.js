@@ -31,7 +31,7 @@ test('the navigation leads from the first page to production', async (context) =
   assert.equal(await page.locator('main h1').innerText(), 'Go to production');
 });
 
-test('the search finds keys, commands and tasks', async (context) => {
+test('the search finds keys, commands, tasks and errors', async (context) => {
   const page = await open(context, 'index.html');
   await page.locator('#mdbook-search-toggle').click();
   for (const [words, expected] of [
@@ -39,6 +39,12 @@ test('the search finds keys, commands and tasks', async (context) => {
     ['acl.tokens.default', 'reference/configuration.html#acltokensdefault'],
     ['force-leave', 'reference/commands.html#tribune-force-leave'],
     ['forward DNS', 'user/production.html#7-forward-dns-to-the-agent'],
+    ['ACL not found', 'user/access/index.html#if-a-request-fails-with-acl-not-found'],
+    [
+      'connection refused',
+      'user/platforms/command-line.html#if-a-command-fails-with-connection-refused',
+    ],
+    ['connection refused', 'user/checks.html#if-a-check-fails-with-connection-refused'],
   ]) {
     await page.locator('#mdbook-searchbar').clear();
     await page.locator('#mdbook-searchbar').pressSequentially(words);
