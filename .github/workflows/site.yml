@@ -3,6 +3,8 @@ name: Site
 on:
   push:
     branches: [main]
+  # For publishing after a change of the Pages settings, such as a new domain.
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -13,6 +15,9 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: read
     steps:
       - uses: actions/checkout@v4
         with:
@@ -21,10 +26,13 @@ jobs:
         with:
           init-shell: none
       - run: .ci/install site
+      - id: pages
+        uses: actions/configure-pages@v5
       - run: docs/site/build.py --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
         env:
-          # The page for unknown addresses needs this path to find its styles.
-          MDBOOK_OUTPUT__HTML__SITE_URL: /${{ github.event.repository.name }}/
+          # The page for unknown addresses needs this path to find its styles. It is the
+          # repository's name, unless the site has a domain of its own.
+          MDBOOK_OUTPUT__HTML__SITE_URL: ${{ steps.pages.outputs.base_path }}/
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/site
