@@ -8,6 +8,7 @@
 
 mod by_service;
 mod io_causes;
+mod port_test;
 mod registry;
 mod sender;
 mod tracker;
@@ -16,6 +17,7 @@ pub use tribune_outcomes::{Activity, Cause, Failure, Part, TokenUse};
 
 pub use self::by_service::ServiceTrackers;
 pub use self::io_causes::cause_of_io;
+pub use self::port_test::{Port, PortTest};
 pub use self::registry::Outcomes;
 pub use self::sender::{Delivery, keep_reporting};
 pub use self::tracker::Tracker;

@@ -5,6 +5,8 @@
 #[cfg(feature = "agent")]
 pub mod interfaces;
 #[cfg(feature = "agent")]
+pub mod knock;
+#[cfg(feature = "agent")]
 pub mod resolver;
 pub mod rounds;
 pub mod short_write;
