@@ -17,7 +17,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderMap};
+use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
@@ -31,6 +32,7 @@ use super::head::prepare::Route;
 use super::instance::retries::Delivery;
 use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
+use super::progress::Progress;
 use super::refusal::{Failure, Refusal};
 use super::reply::Reply;
 use super::router::Exchange;
@@ -165,6 +167,10 @@ impl Worker {
         // is still running, and also if `forward` fails.
         let exchange = OnceCell::new();
         let mut deadline = None;
+        let progress = Progress::begin();
+        if progress.number.is_some() {
+            log_arrival(&progress, &parts, client);
+        }
         let request = Request::from_parts(parts, body.clone());
         // A client that has sent `Expect: 100-continue` waits for the instance's permission to send
         // the body. If the instance does not respond in time, the proxy sends `100 Continue` to the
@@ -181,13 +187,16 @@ impl Worker {
         let waiting = WaitingClient {
             exchange: &exchange,
             body: &body,
+            progress: &progress,
             is_answered: false,
         };
         // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
         // stores in `exchange`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
-            result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
+            result = self.forward(
+                request, client, &interim, &exchange, &progress, &mut deadline
+            ) => result,
             // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
             // its whole connection, which `Client::revoked` watches for.
             () = revoked(&exchange), if is_http2 => Err(Refusal::revoked()),
@@ -208,6 +217,7 @@ impl Worker {
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
             Ok(ResponseSource::Instance(response)) => {
+                progress.end_with_response(&response);
                 let answer = Answer {
                     deadline,
                     ends_connection: is_body_withheld,
@@ -216,6 +226,7 @@ impl Worker {
                 (answer, String::new())
             }
             Ok(ResponseSource::Proxy(reply)) => {
+                progress.end_with_response(&reply.0);
                 let answer = Answer {
                     ends_connection: has_unread_input,
                     ..Answer::new(reply.0.map(ResponseBody::text))
@@ -224,6 +235,12 @@ impl Worker {
             }
             Err(refusal) => {
                 let refusal = report_refusal(refusal, &body, exchange.as_deref());
+                progress.end_with_refusal(&refusal);
+                tracing::debug!(
+                    request = progress.number,
+                    reason = refusal.text(),
+                    "the load balancer refused the request"
+                );
                 let problem = refusal.problem().to_owned();
                 let answer = Answer {
                     ends_connection: has_unread_input,
@@ -232,6 +249,11 @@ impl Worker {
                 (answer, problem)
             }
         };
+        tracing::debug!(
+            request = progress.number,
+            status = answer.response.status().as_u16(),
+            "sending the response to the client"
+        );
         // The request's observer may still edit the response's headers.
         if let Some(exchange) = &exchange {
             exchange.answer(
@@ -251,6 +273,7 @@ impl Worker {
         client: &Rc<Client>,
         interim: &Interim<'_>,
         exchange: &OnceCell<Rc<dyn Exchange>>,
+        progress: &Progress,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
         let (mut parts, body) = request.into_parts();
@@ -260,6 +283,7 @@ impl Worker {
             interim,
             exchange,
             body: &body,
+            progress,
         };
         let (pools, route) = match requests::prepare(self.current(), &mut parts, context).await? {
             Prepared::Forward(pools, route) => (pools, route),
@@ -294,6 +318,7 @@ impl Worker {
             logins: &client.logins,
             interim,
             deadline: request_deadline.as_deref(),
+            request_number: progress.number,
         };
         let (response, lease) = delivery.run(&mut request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -352,6 +377,21 @@ impl Worker {
     }
 }
 
+/// Logs a new request. Its query is left out, because it may contain a secret.
+#[cold]
+fn log_arrival(progress: &Progress, head: &Parts, client: &Client) {
+    let host_header = head.headers.get(HOST).and_then(|host| host.to_str().ok());
+    tracing::debug!(
+        request = progress.number,
+        listener = %client.private_upstreams.addresses().local,
+        client = %client.address,
+        method = %head.method,
+        host = head.uri.host().or(host_header),
+        path = head.uri.path(),
+        "a load balancer received a request"
+    );
+}
+
 /// Reports a failure to the request's observer, and returns the refusal that the client gets. A
 /// body that is too long takes precedence over the given `refusal`.
 fn report_refusal(
@@ -392,6 +432,7 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
+    progress: &'a Progress,
     is_answered: bool,
 }
 
@@ -412,24 +453,30 @@ impl WaitingClient<'_> {
         // is `None` for HTTP/2. An HTTP/2 client that gives up resets its stream.
         let http1_connection = interim.link();
         let closed = poll_fn(|_| {
-            if let Some(exchange) = self.exchange.get()
-                && http1_connection.is_some_and(|connection| connection.has_ended())
-            {
-                return Poll::Ready(exchange);
+            let is_watched = || self.exchange.get().is_some() || self.progress.is_counted();
+            if http1_connection.is_some_and(|connection| connection.has_ended()) && is_watched() {
+                return Poll::Ready(());
             }
             Poll::Pending
         });
-        closed.await.note_departure(self.body.time_since_upload());
+        closed.await;
+        self.note_departure();
         pending().await
+    }
+
+    fn note_departure(&self) {
+        let since_upload = self.body.time_since_upload();
+        self.progress.note_departure(since_upload);
+        if let Some(exchange) = self.exchange.get() {
+            exchange.note_departure(since_upload);
+        }
     }
 }
 
 impl Drop for WaitingClient<'_> {
     fn drop(&mut self) {
-        if !self.is_answered
-            && let Some(exchange) = self.exchange.get()
-        {
-            exchange.note_departure(self.body.time_since_upload());
+        if !self.is_answered {
+            self.note_departure();
         }
     }
 }

@@ -15,12 +15,14 @@ mod http2;
 mod instance;
 mod lifetime;
 mod limiter;
+mod progress;
 mod refusal;
 mod reply;
 pub mod router;
 mod rules;
 mod services;
 mod socket;
+mod tally;
 mod task;
 mod tcp;
 #[cfg(test)]
@@ -45,7 +47,7 @@ use tokio_util::task::TaskTracker;
 use tribune_api::balancing::BalancedService;
 use tribune_os::net::tcp::is_client_gone;
 
-pub use self::head::forwarded::is_spelling_of;
+pub use self::head::forwarded::{is_spelling_of, origin as original_client};
 pub use self::head::headers::set_path;
 use self::http::Worker;
 #[cfg(feature = "fuzzing")]
@@ -58,6 +60,7 @@ use self::router::{Addresses, Arrival, ConnectionHandler};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
+pub use self::tally::{Fault, FaultKind, Tally, Traffic};
 use self::task::spawn_boxed;
 pub use self::tls::{TlsConfigs, http_protocols};
 use crate::settings::Protocol;
@@ -178,6 +181,24 @@ impl Observer {
             }
         }
         services
+    }
+
+    /// Returns the traffic of each service that has had requests since the previous call. Requests
+    /// that a handler sends to a backend are counted in the handler's own tallies instead.
+    pub fn take_traffic(&self) -> Vec<(String, Traffic)> {
+        match self.shared.upgrade() {
+            Some(shared) => shared.rules().services.take_traffic(),
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns true if the settings name `service`, and false if only the host of a request can.
+    pub fn is_configured(&self, service: &str) -> bool {
+        self.shared.upgrade().is_some_and(|shared| {
+            let settings = &shared.rules().settings;
+            let mut routes = settings.routes.iter();
+            settings.service == service || routes.any(|route| route.service == service)
+        })
     }
 
     /// Describes the listener: its address and its configured service and filter, without

@@ -5,6 +5,7 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
 use super::reply::Reply;
+use super::tally::{Fault, FaultKind};
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
@@ -23,6 +24,8 @@ pub struct Refusal {
     /// How the service's instances failed to serve the request. `None` if the error has another
     /// cause, such as denied access.
     pub(in crate::proxy) failure: Option<Failure>,
+    /// What the operator is told, if more is known than the client's message.
+    pub(in crate::proxy) fault: Option<Box<Fault>>,
     /// The complete response for the client, if it consists of more than the status and the text.
     pub(in crate::proxy) response: Option<Box<Response<Bytes>>>,
 }
@@ -50,6 +53,7 @@ impl Refusal {
             text: text.into(),
             is_cancelled: false,
             failure: None,
+            fault: None,
             response: None,
         }
     }
@@ -65,6 +69,25 @@ impl Refusal {
             response: Some(response),
             ..self
         }
+    }
+
+    /// Sets what a [`Tally`](super::Tally) records for this refusal. The client does not see it.
+    #[must_use]
+    pub fn with_fault(self, fault: Fault) -> Refusal {
+        Refusal {
+            fault: Some(Box::new(fault)),
+            ..self
+        }
+    }
+
+    /// Returns why the request has failed, or `None` if it was refused on purpose or the client is
+    /// at fault.
+    pub fn fault(&self) -> Option<Fault> {
+        if let Some(fault) = &self.fault {
+            return Some(Fault::clone(fault));
+        }
+        let has_failed = self.status.is_server_error() && !self.is_cancelled;
+        has_failed.then(|| Fault::new(FaultKind::Other, &self.text))
     }
 
     pub fn text(&self) -> &str {
@@ -133,7 +156,17 @@ impl Refusal {
         } else {
             Failure::NoInstance
         };
-        Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
+        let kind = if has_healthy_instance {
+            FaultKind::AtLimit
+        } else if !selection.is_known || selection.is_hidden {
+            FaultKind::InstancesUnread
+        } else if critical_count > 0 {
+            FaultKind::NoHealthyInstance
+        } else {
+            FaultKind::NoInstance
+        };
+        let fault = Fault::new(kind, &text);
+        Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure).with_fault(fault)
     }
 
     pub(in crate::proxy) fn into_response(mut self) -> Response<Bytes> {

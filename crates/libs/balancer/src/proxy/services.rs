@@ -15,7 +15,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
@@ -24,6 +24,7 @@ use tribune_api::decode::shared;
 use tribune_api::health::CheckServiceNode;
 
 use super::head::hops::ViaEntry;
+use super::tally::{Tally, Traffic};
 use crate::retry_budget::RetryBudget;
 use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;
@@ -32,6 +33,8 @@ use crate::target::Instance;
 /// name. Each configured route adds room for one more. The number is limited because each watch
 /// needs a blocking query. At the limit, a new service can only replace an existing one.
 const SERVICES_MAX: usize = 128;
+/// The most tallies that are kept. Each made-up host name adds one until the traffic is next taken.
+const TALLIES_MAX: usize = 4096;
 /// A service that was selected by host name is forgotten after this long without a request.
 const UNUSED_MS_MAX: u64 = 60_000;
 /// If a service does not exist, the balancer waits this long before it asks the catalog again.
@@ -62,6 +65,8 @@ pub(super) struct Services {
     new_services: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
     balancer_id: u64,
+    /// The tally of each service. It outlives a service that is dropped, until it has been read.
+    tallies: Mutex<BTreeMap<String, Arc<Tally>>>,
 }
 
 /// A service and its instances.
@@ -73,6 +78,9 @@ pub(super) struct Service {
     pub via: ViaEntry,
     /// The service's current instances, among which the balancer chooses for each request.
     pub selection: watch::Sender<Arc<Selection>>,
+    /// Counts the requests for which the balancer's own settings have chosen this service. It is
+    /// `None` if a handler chooses the service, because the handler then supplies a tally.
+    pub tally: Option<Arc<Tally>>,
     used_at_ms: AtomicU64,
     created_at_ms: u64,
 }
@@ -110,6 +118,7 @@ impl Services {
             by_host,
             new_services,
             balancer_id: random(),
+            tallies: Mutex::default(),
         };
         (services, receiver)
     }
@@ -154,7 +163,7 @@ impl Services {
             if !self.make_room_for(name, &mut by_name) {
                 return None;
             }
-            let service = self.create(name);
+            let service = self.create_with(name, self.tally_of(name));
             slot.send(Instances::of(&service, self.by_host));
             by_name.insert(service.name.clone(), service);
         }
@@ -180,12 +189,37 @@ impl Services {
 
     /// Creates a service without instances. The service is not added to this set.
     pub fn create(&self, name: &str) -> Arc<Service> {
+        self.create_with(name, None)
+    }
+
+    fn tally_of(&self, name: &str) -> Option<Arc<Tally>> {
+        let mut tallies = self.tallies.lock().unwrap_or_else(PoisonError::into_inner);
+        if tallies.len() >= TALLIES_MAX {
+            return tallies.get(name).cloned();
+        }
+        Some(tallies.entry(name.to_owned()).or_default().clone())
+    }
+
+    /// Returns the traffic of each service that has had requests since the previous call.
+    pub fn take_traffic(&self) -> Vec<(String, Traffic)> {
+        let mut tallies = self.tallies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = Vec::new();
+        tallies.retain(|name, tally| {
+            let is_in_use = Arc::strong_count(tally) > 1;
+            counted.extend(tally.take().map(|traffic| (name.clone(), traffic)));
+            is_in_use
+        });
+        counted
+    }
+
+    fn create_with(&self, name: &str, tally: Option<Arc<Tally>>) -> Arc<Service> {
         let created_at_ms = now_ms();
         Arc::new(Service {
             name: name.to_owned(),
             retries: RetryBudget::default(),
             via: ViaEntry::new(self.balancer_id, name),
             selection: watch::Sender::new(Arc::new(Selection::new(self.settings.clone()))),
+            tally,
             used_at_ms: AtomicU64::new(created_at_ms),
             created_at_ms,
         })

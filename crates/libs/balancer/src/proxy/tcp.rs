@@ -24,6 +24,7 @@ use super::router::metered::MeteredClient;
 use super::router::{Addresses, Exchange, Forward, TcpHandler};
 use super::rules::Rules;
 use super::services::Service;
+use super::tally::{Fault, Tally};
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
 use super::{services, tunnel};
 use crate::selection::Request;
@@ -42,6 +43,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     let Some(Forward {
         destination: Destination::Backend(backend),
         exchange,
+        tally,
         ..
     }) = handler.clone().decide(client_ip)
     else {
@@ -59,8 +61,10 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
             client_ip,
             exchange,
         );
+        let connected = connecting.await;
+        count(tally.as_deref(), connected.as_ref().err());
         // The instance counts as busy with this connection until `_open` is dropped.
-        let (instance, _open) = match connecting.await {
+        let (instance, _open) = match connected {
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
         };
@@ -84,8 +88,10 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
         return deny(client).await;
     };
     let dialer = rules.dialer();
+    let connected = connect(&rules, &service, &dialer, client_ip, None).await;
+    count(service.tally.as_deref(), connected.as_ref().err());
     // The instance counts as busy with this connection until `_open` is dropped.
-    let Ok((instance, _open)) = connect(&rules, &service, &dialer, client_ip, None).await else {
+    let Ok((instance, _open)) = connected else {
         return;
     };
     // `rules` and `service` keep the catalog watch alive. Drop them, so that a long connection does
@@ -94,6 +100,17 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     drop(service);
     drop(dialer);
     carry(client, instance, None).await;
+}
+
+/// Counts a connection that has reached an instance, or has ended with `refusal`.
+fn count(tally: Option<&Tally>, refusal: Option<&Refusal>) {
+    let Some(tally) = tally else {
+        return;
+    };
+    match refusal.and_then(Refusal::fault) {
+        Some(fault) => tally.count_failed(fault),
+        None => tally.count_served(),
+    }
 }
 
 /// Copies bytes between a client and its instance, until the connection ends.
@@ -171,28 +188,35 @@ async fn connect(
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);
                 target.learn(RequestResult::Good, connected_at);
+                tracing::debug!(
+                    %client,
+                    service = service.name,
+                    instance = target.instance.id,
+                    "connected a client to an instance"
+                );
                 return Ok((instance, open));
             }
             Err(error) => {
                 let instance = &*target.instance.id;
                 let reason = error.to_string();
-                tracing::debug!(instance, reason, attempt, "cannot connect to an instance");
+                tracing::debug!(%client, instance, reason, attempt, "cannot connect to an instance");
                 // It is not the instance's fault if this process is out of descriptors or ports.
-                let is_own_fault = matches!(error, ConnectError::Exhausted(_));
+                let is_own_fault = matches!(error, ConnectError::Exhausted(..));
                 if !is_own_fault {
                     target.set_reason(&reason);
                     target.learn(RequestResult::Unreachable, services::now());
                 }
                 tried.push(target.instance.id.clone());
-                refusal = Some(unavailable(
-                    format!("{instance}: {reason}"),
-                    Failure::Unreachable,
-                ));
+                let address = &target.instance.address;
+                let fault =
+                    Fault::new(error.kind(), format!("the instance at {address}: {reason}"));
+                let text = format!("{instance}: {reason}");
+                refusal = Some(unavailable(text, Failure::Unreachable).with_fault(fault));
             }
         }
     }
     let service = &*service.name;
-    tracing::debug!(service, "no instance accepts a connection");
+    tracing::debug!(%client, service, "no instance accepts a connection");
     // The loop runs at least once, and sets `refusal` unless it returns. So the fallback is never
     // used.
     Err(refusal.unwrap_or_else(|| {

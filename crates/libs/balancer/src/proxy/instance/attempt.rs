@@ -18,6 +18,7 @@ use super::errors::{ConnectError, SendError};
 use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::proxy::connection::Interim;
 use crate::proxy::refusal::Failure;
+use crate::proxy::tally::FaultKind;
 use crate::proxy::upload::RequestBody;
 use crate::rounds;
 use crate::settings::LoadBalancer;
@@ -38,6 +39,8 @@ pub struct AttemptError {
     /// What the failure says about the instance's health. `None` if the instance is not to blame.
     pub result: Option<RequestResult>,
     pub reason: String,
+    /// What the operator is told if no later attempt succeeds.
+    pub kind: FaultKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,6 +171,7 @@ impl AttemptError {
             cause: Cause::Final(status),
             result: blame,
             reason,
+            kind: FaultKind::TimedOut,
         }
     }
 }
@@ -175,14 +179,15 @@ impl AttemptError {
 impl From<ConnectError> for AttemptError {
     fn from(error: ConnectError) -> AttemptError {
         let (cause, blame) = match error {
-            ConnectError::Unreachable(_) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
-            ConnectError::Exhausted(_) => (Cause::Unreachable, None),
+            ConnectError::Unreachable(..) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
+            ConnectError::Exhausted(..) => (Cause::Unreachable, None),
             ConnectError::NoHttp2(_) => (Cause::Unusable, Some(RequestResult::Failed)),
         };
         AttemptError {
             cause,
             result: blame,
             reason: error.to_string(),
+            kind: error.kind(),
         }
     }
 }
@@ -191,6 +196,12 @@ impl From<SendError> for AttemptError {
     fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
         let not_blamed = None;
+        let kind = match error {
+            SendError::NotSent | SendError::Broken(_) | SendError::Reset(_) => {
+                FaultKind::ConnectionLost
+            }
+            _ => FaultKind::Other,
+        };
         let (cause, blame, reason) = match error {
             SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
             SendError::GoneAway(source) | SendError::Refused(source) => {
@@ -217,6 +228,7 @@ impl From<SendError> for AttemptError {
             cause,
             result: blame,
             reason: reason.to_string(),
+            kind,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Opens a connection to an instance of a service, for the load balancer.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tribune_os::posix::Errno;
 use super::errors::ConnectError;
 use crate::limits::Limits;
 use crate::proxy::socket::Socket;
+use crate::proxy::tally::FaultKind;
 use crate::proxy::tls::{InstanceStream, InstanceTls};
 
 #[derive(Clone)]
@@ -51,26 +52,45 @@ impl Dialer {
         let time_max = self.connect_timeout;
         match timeout(time_max, attempt).await {
             Ok(connected) => connected.map_err(|error| connect_error(&error, address)),
-            Err(_) => Err(ConnectError::Unreachable(format!(
-                "no connection within {time_max:?}"
-            ))),
+            Err(_) => Err(ConnectError::Unreachable(
+                format!("no connection within {time_max:?}"),
+                FaultKind::TimedOut,
+            )),
         }
     }
 }
 
 /// Distinguishes an unreachable instance from a shortage of resources in this process.
 fn connect_error(error: &io::Error, address: &str) -> ConnectError {
+    let kind = fault_kind(error);
     match Errno::from_io_error(error) {
         // `ADDRNOTAVAIL` usually means that this machine has no free local port, which the next arm
         // handles. But macOS also returns it if the instance was registered with port 0. The fault
         // then lies with the instance.
         Some(Errno::ADDRNOTAVAIL) if address.ends_with(":0") => {
-            ConnectError::Unreachable(error.to_string())
+            ConnectError::Unreachable(error.to_string(), kind)
         }
         // No file descriptor or no local port is free.
         Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
-            ConnectError::Exhausted(error.to_string())
+            ConnectError::Exhausted(error.to_string(), kind)
         }
-        _ => ConnectError::Unreachable(error.to_string()),
+        _ => ConnectError::Unreachable(error.to_string(), kind),
+    }
+}
+
+fn fault_kind(error: &io::Error) -> FaultKind {
+    let source = error.get_ref();
+    if source.is_some_and(|source| source.is::<rustls::Error>()) {
+        return FaultKind::Tls;
+    }
+    if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
+        return FaultKind::TooManyOpenFiles;
+    }
+    match error.kind() {
+        ErrorKind::ConnectionRefused => FaultKind::ConnectionRefused,
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => FaultKind::Unreachable,
+        ErrorKind::TimedOut => FaultKind::TimedOut,
+        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof => FaultKind::ConnectionLost,
+        _ => FaultKind::Other,
     }
 }

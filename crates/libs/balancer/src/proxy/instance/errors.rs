@@ -1,5 +1,7 @@
 //! Why a request gets no response from an instance.
 
+use crate::proxy::tally::FaultKind;
+
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a request has no response. With `Broken` and all later variants, the instance may have
@@ -30,10 +32,19 @@ pub enum SendError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("{0}")]
-    Unreachable(String),
+    Unreachable(String, FaultKind),
     /// This process has run out of file descriptors or ports, so the instance is not to blame.
     #[error("{0}")]
-    Exhausted(String),
+    Exhausted(String, FaultKind),
     #[error("it does not begin with HTTP/2: {0}")]
     NoHttp2(String),
+}
+
+impl ConnectError {
+    pub fn kind(&self) -> FaultKind {
+        match self {
+            ConnectError::Unreachable(_, kind) | ConnectError::Exhausted(_, kind) => *kind,
+            ConnectError::NoHttp2(_) => FaultKind::Other,
+        }
+    }
 }

@@ -23,10 +23,12 @@ use crate::LoadBalancer;
 use crate::proxy::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner};
 use crate::proxy::connection::Interim;
 use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc};
+use crate::proxy::progress::is_grpc_unavailable;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::router::RetryPolicy;
 use crate::proxy::router::requests::rewrite_host;
 use crate::proxy::services::{self, random};
+use crate::proxy::tally::Fault;
 use crate::proxy::upload::{Deadline, RequestBody};
 use crate::selection::{self, Selection};
 use crate::target::{RequestResult, Target};
@@ -45,6 +47,8 @@ pub struct Delivery<'a> {
     /// Passes interim (1xx) responses on to the client.
     pub interim: &'a Interim<'a>,
     pub deadline: Option<&'a Deadline>,
+    /// Identifies the client's request in the debug log.
+    pub request_number: Option<u64>,
 }
 
 /// The result of sending a request to one service instance. The `Lease` holds the request's
@@ -55,6 +59,8 @@ type AttemptResult = Result<(Response<InstanceBody>, Lease), AttemptError>;
 struct Attempts {
     /// The ids of the instances that have been tried.
     tried: Vec<String>,
+    /// The address of the last instance that has sent no response.
+    failed_address: String,
     safe_retries: u32,
     retries_by_policy: u32,
 }
@@ -109,9 +115,23 @@ impl Delivery<'_> {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
+            tracing::debug!(
+                request = self.request_number,
+                service = service.name,
+                instance = target.instance.id,
+                address = target.instance.address,
+                is_retry,
+                "sending the request to an instance"
+            );
             let saved_headers = self.save_headers(request, is_http1);
             let result = self.attempt(request, target, login_connection).await;
             let will_retry = self.claim_retry(&result, request, &mut attempts);
+            if self.request_number.is_some() {
+                self.log_attempt(target, &result, will_retry);
+            }
+            if result.is_err() {
+                attempts.failed_address.clone_from(&target.instance.address);
+            }
             if !will_retry {
                 break result;
             }
@@ -122,7 +142,28 @@ impl Delivery<'_> {
             last_result = Some(Box::new(result));
         };
         request.body().stop_buffering();
-        result.map_err(|error| self.error_for_client(error))
+        result.map_err(|error| self.error_for_client(error, &attempts.failed_address))
+    }
+
+    #[cold]
+    fn log_attempt(&self, target: &Target, result: &AttemptResult, will_retry: bool) {
+        let request = self.request_number;
+        let instance = &*target.instance.id;
+        match result {
+            Ok((response, _)) => {
+                let status = response.status().as_u16();
+                tracing::debug!(
+                    request,
+                    instance,
+                    status,
+                    will_retry,
+                    "the instance responded"
+                );
+            }
+            Err(AttemptError { reason, .. }) => {
+                tracing::debug!(request, instance, reason, will_retry, "the attempt failed");
+            }
+        }
     }
 
     /// Returns true if a retry goes to an instance that was already tried, and the route has a
@@ -150,14 +191,22 @@ impl Delivery<'_> {
     }
 
     /// Converts the error of the last attempt to the error that the client gets.
-    fn error_for_client(&self, error: AttemptError) -> Refusal {
-        let AttemptError { cause, reason, .. } = error;
+    fn error_for_client(&self, error: AttemptError, address: &str) -> Refusal {
+        let AttemptError {
+            cause,
+            reason,
+            kind,
+            ..
+        } = error;
         let status = cause.status(self.route.is_mesh);
         let text = format!("an instance of {}: {reason}", self.route.service.name);
         let refusal = Refusal::new(status, text);
+        let failure = cause.failure();
+        let fault = || Fault::new(kind, format!("the instance at {address}: {reason}"));
         Refusal {
             is_cancelled: cause == Cause::Cancelled,
-            failure: cause.failure(),
+            failure,
+            fault: failure.map(|_| Box::new(fault())),
             ..refusal
         }
     }
@@ -419,13 +468,6 @@ fn record_outcome(
             "an instance is failing and will get no requests for a while"
         );
     }
-}
-
-fn is_grpc_unavailable(response: &Response<InstanceBody>) -> bool {
-    response
-        .headers()
-        .get(GRPC_STATUS)
-        .is_some_and(|code| code == GRPC_UNAVAILABLE)
 }
 
 /// Returns true if a response reports success, both in its HTTP status and in any gRPC status.

@@ -112,6 +112,10 @@ impl PrivateUpstreams {
         }
     }
 
+    pub fn addresses(&self) -> Addresses {
+        self.addresses
+    }
+
     pub fn close_unused(&self) {
         self.routed.close_unused();
     }

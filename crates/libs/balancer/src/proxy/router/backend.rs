@@ -22,7 +22,7 @@ use crate::proxy::instance::dialer::Dialer;
 use crate::proxy::lifetime::LifetimeSource;
 use crate::proxy::services::{Service, now};
 use crate::proxy::tls::ServerNameSource;
-use crate::proxy::{Instances, Rules, TlsConfigs};
+use crate::proxy::{Instances, Rules, TlsConfigs, Traffic};
 use crate::{Instance, LoadBalancer, Selection};
 
 /// The backend has a working instance, or its instances are not known yet.
@@ -225,6 +225,11 @@ impl Family {
     /// they do if `service` is `*`.
     pub fn named_services(&self, listen: SocketAddr) -> Vec<BalancedService> {
         self.rules.services.status(listen)
+    }
+
+    /// Returns the traffic since the previous call of each service that a host name has selected.
+    pub fn take_named_traffic(&self) -> Vec<(String, Traffic)> {
+        self.rules.services.take_traffic()
     }
 
     /// Returns the instances that a request for `service` would find, or `None` until the catalog

@@ -16,6 +16,7 @@ use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::instance::retries::Delivery;
 use crate::proxy::instance::routed::RoutedUpstreams;
+use crate::proxy::progress::Progress;
 use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
@@ -32,6 +33,7 @@ pub(in crate::proxy) struct RequestContext<'a> {
     /// `Dispatch::watch` registers them.
     pub exchange: &'a OnceCell<Rc<dyn Exchange>>,
     pub body: &'a RequestBody,
+    pub progress: &'a Progress,
 }
 
 impl RequestContext<'_> {
@@ -42,6 +44,7 @@ impl RequestContext<'_> {
         Dispatch {
             exchange: self.exchange,
             body: self.body,
+            progress: self.progress,
             sender: self,
         }
     }
@@ -75,6 +78,7 @@ impl RequestContext<'_> {
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,
+            request_number: self.progress.number,
         };
         let mut request = Request::from_parts(head, RequestBody::default());
         let (answer, lease) = delivery.run(&mut request).await?;

@@ -18,9 +18,11 @@ use hyper::{HeaderMap, Response};
 use super::{Backend, Exchange, RetryPolicy};
 use crate::LoadBalancer;
 use crate::proxy::head::forwarded::origin;
+use crate::proxy::progress::Progress;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::reply::Reply;
 use crate::proxy::services::Service;
+use crate::proxy::tally::Tally;
 use crate::proxy::upload::RequestBody;
 
 /// Routes the HTTP requests of one client connection. For each request, it decides whether the
@@ -128,6 +130,9 @@ pub struct Forward {
     /// An observer that the proxy notifies of the request's progress. It is ignored if the handler
     /// has already registered an observer with [`Dispatch::watch`].
     pub exchange: Option<Rc<dyn Exchange>>,
+    /// Counts whether a TCP connection reaches an instance. For an HTTP request, use
+    /// [`Dispatch::count_in`], which also counts refusals.
+    pub tally: Option<Arc<Tally>>,
 }
 
 /// The set of instances from which the proxy selects one.
@@ -162,6 +167,7 @@ impl Forward {
             body_bytes_max: None,
             retries: None,
             exchange: None,
+            tally: None,
         }
     }
 }
@@ -182,6 +188,7 @@ impl ClientAddress<'_> {
 pub struct Dispatch<'a> {
     pub(super) exchange: &'a OnceCell<Rc<dyn Exchange>>,
     pub(super) body: &'a RequestBody,
+    pub(super) progress: &'a Progress,
     pub(super) sender: &'a dyn RequestSender,
 }
 
@@ -190,6 +197,24 @@ impl Dispatch<'_> {
     /// from now on, such as its response or a failure. Only the first call has an effect.
     pub fn watch(self, exchange: Rc<dyn Exchange>) {
         self.exchange.get_or_init(|| exchange);
+    }
+
+    /// Chooses the tally that counts the request when it ends. A later call replaces the choice.
+    #[inline]
+    pub fn count_in(self, tally: &Arc<Tally>) {
+        self.progress.count_in(tally);
+    }
+
+    /// Counts the request as served, whatever its response will be. Use this for a 5xx response
+    /// that is intended, such as a maintenance page.
+    pub fn count_as_served(self) {
+        self.progress.end_as_served();
+    }
+
+    /// Returns the number that identifies the request in the debug log, or `None` if that is off.
+    #[inline]
+    pub fn request_number(self) -> Option<u64> {
+        self.progress.number
     }
 
     /// Installs a filter that edits the request's trailers before an instance receives them. Only

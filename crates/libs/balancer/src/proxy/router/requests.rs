@@ -92,6 +92,11 @@ pub(in crate::proxy) async fn prepare(
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
         Destination::Service(service) => NextHop::of_service(listener_pools, service),
     };
+    if mode == ProxyMode::Reverse
+        && let Some(tally) = &next_hop.service.tally
+    {
+        context.progress.count_in(tally);
+    }
     // A gRPC call needs HTTP/2, and is recognized by its `Content-Type`, which the handler may have
     // rewritten. In a service mesh, such a rewrite must not change the protocol that the client
     // chose.

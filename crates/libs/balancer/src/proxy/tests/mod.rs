@@ -8,6 +8,7 @@ mod neighbours;
 mod pauses;
 mod peers;
 mod retries;
+mod tallies;
 mod uploads;
 
 use std::io::{BufRead, BufReader, Read, Write};
