@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tribune_api::messages::ENDPOINT_BLOCKED;
 use tribune_client::raw::{self, Fetched};
 use tribune_client::{Client, Error};
+use tribune_reporting::Outcomes;
 use tribune_state::acl::AgentTokens;
 
 use crate::queries::QueryLimit;
@@ -61,6 +62,7 @@ pub trait AgentApi: Send + Sync {
 pub struct RemoteAgent {
     client: Client,
     queries: QueryLimit,
+    outcomes: Outcomes,
 }
 
 /// The reason why an agent answers with status 403. Its text tells the operator what to do.
@@ -71,10 +73,12 @@ pub(crate) enum Denial {
 }
 
 impl RemoteAgent {
-    pub fn new(client: Client) -> RemoteAgent {
+    /// `outcomes` are those of this process, which it reports through the agent.
+    pub fn new(client: Client, outcomes: Outcomes) -> RemoteAgent {
         RemoteAgent {
             client,
             queries: QueryLimit::default(),
+            outcomes,
         }
     }
 }
@@ -116,7 +120,9 @@ impl AgentApi for RemoteAgent {
     }
 
     fn cluster(&self) -> tribune_acme::Cluster {
+        let outcomes = self.outcomes.clone();
         tribune_acme::Cluster::of_client(self.client.clone())
+            .with_report_keys_if(move || outcomes.are_reports_refused())
     }
 }
 

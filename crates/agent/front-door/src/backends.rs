@@ -15,38 +15,50 @@ use crate::agent_api::AgentApi;
 use crate::identity::Identity;
 use crate::instances::{self, InstanceSink};
 use crate::mesh_instances;
+use crate::update_failures::UpdateFailures;
 
 /// The load balancer's current identity in the service mesh, or `None` if it has none.
 type Identities = watch::Receiver<Option<Arc<Identity>>>;
 
 /// Starts a task for each backend service whose instances the proxy (`edge`) needs. Each task
 /// watches the instances until the proxy stops using that backend. Never returns.
-pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: Identities) {
+pub(crate) async fn follow_all(
+    edge: Edge,
+    api: Arc<dyn AgentApi>,
+    identities: Identities,
+    failures: UpdateFailures,
+) {
     let mut followers = JoinSet::new();
     loop {
         let catalog_watch = edge.next_catalog_watch().await;
         let api = api.clone();
         let identities = identities.clone();
+        let failures = failures.clone();
         // Discard the results of finished tasks, so that they do not pile up.
         while followers.try_join_next().is_some() {}
         followers.spawn(boxed(async move {
             tokio::select! {
                 () = catalog_watch.unused() => {}
-                () = follow(&catalog_watch, &*api, identities) => {}
+                () = follow(&catalog_watch, &*api, identities, &failures) => {}
             }
         }));
     }
 }
 
-async fn follow(catalog_watch: &CatalogWatch, api: &dyn AgentApi, identities: Identities) {
+async fn follow(
+    catalog_watch: &CatalogWatch,
+    api: &dyn AgentApi,
+    identities: Identities,
+    failures: &UpdateFailures,
+) {
     let source = catalog_watch.source();
     if source.is_mesh {
         // Wait until the load balancer has its own mesh certificate. Without it, the TLS handshakes
         // with the backend would fail, and healthy instances would be ejected.
         wait_for_certificate(identities).await;
-        mesh_instances::follow(source, api, catalog_watch).await;
+        mesh_instances::follow(source, api, catalog_watch, failures).await;
     } else {
-        instances::follow(source, api, catalog_watch).await;
+        instances::follow(source, api, catalog_watch, failures).await;
     }
 }
 

@@ -171,6 +171,7 @@ impl FrontDoor {
             edge.clone(),
             api.clone(),
             identity.subscribe(),
+            progress.updates.clone(),
         )));
         background_tasks.spawn(boxed(tags::follow(
             edge.clone(),

@@ -2,7 +2,8 @@
 //! routes. This is the single source for `lb routes`, `why url`, the metrics and `tribune status`.
 //!
 //! `HealthInspector::problems` examines the catalog, the mesh certificate and the backend services.
-//! `health` sums up the result, and `start_reporter` sends it to the cluster.
+//! `health` sums up the result, and `state` prepares it for the reports of outcomes. For servers
+//! that refuse those, `start_reporter` writes it to a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tribune_acme::{Cluster, Reporter, RoutingReport, TROUBLES_MAX};
 use tribune_edge::Edge;
+use tribune_outcomes::Failure;
+use tribune_outcomes::balancer::BalancerState;
 use tribune_routes::model::{Effect, Warning};
 use tribune_routes::report::Health;
 use tribune_routes::table::Table;
@@ -95,7 +98,40 @@ impl HealthInspector {
         if !is_catalog_denied {
             found.failures.extend(self.unread_services(lacks_identity));
         }
+        if found.failures.is_empty() && found.delays.is_empty() {
+            let failure = self.progress.updates.current();
+            found.delays.extend(failure.map(|failure| failure.error));
+        }
         found
+    }
+
+    /// Returns the problems as one failure, with the cause that has been observed.
+    pub fn update_failure(&self) -> Option<Failure> {
+        let Problems { failures, delays } = self.problems();
+        let texts = [failures, delays].concat();
+        if texts.is_empty() {
+            return None;
+        }
+        let of_catalog = self
+            .progress
+            .problem
+            .borrow()
+            .as_deref()
+            .map(CatalogError::cause);
+        let cause = of_catalog.or_else(|| Some(self.progress.updates.current()?.cause));
+        Some(Failure::new(cause.unwrap_or_default(), &texts.join("; ")))
+    }
+
+    /// Describes the problems and the refused tags. The address and the certificates stay empty.
+    pub fn state(&self) -> BalancerState {
+        let report = report(&self.edge, self.problems()).unwrap_or_default();
+        BalancerState {
+            is_front_door: true,
+            failures: report.failures,
+            delays: report.delays,
+            refused_tags: report.refused_tags,
+            ..BalancerState::default()
+        }
     }
 
     /// Starts a task that checks the load balancer every few seconds, and reports its problems to
@@ -160,21 +196,22 @@ fn describe_services(start: &str, services: BTreeSet<&str>) -> Option<String> {
 /// Returns `None` if there are no problems.
 fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<RoutingReport> {
     let table = edge.table();
+    let warnings = refused_tag_warnings(&table);
+    if failures.is_empty() && delays.is_empty() && warnings.is_empty() {
+        return None;
+    }
     let left_out = edge.left_out_instances();
     // Each message consists of a warning and the names of the service instances that it affects.
     // Truncate the two parts separately, so that the names still appear after a long warning.
     let describe =
         |warning: &Warning| truncate(&warning.to_string()) + &truncate(&left_out.suffix(warning));
     let mut refused_tags = BTreeMap::new();
-    for warning in refused_tag_warnings(&table) {
+    for warning in warnings {
         if refused_tags.len() < TROUBLES_MAX {
             refused_tags
                 .entry(truncate(&warning.service))
                 .or_insert_with(|| describe(warning));
         }
-    }
-    if failures.is_empty() && delays.is_empty() && refused_tags.is_empty() {
-        return None;
     }
     let listener = table.settings().listeners.first();
     let truncate_all = |texts: Vec<String>| texts.iter().map(|text| truncate(text)).collect();

@@ -11,10 +11,12 @@ use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Instances;
 use tribune_client::raw::Fetched;
 pub use tribune_edge::Source;
+use tribune_outcomes::{Cause, Failure};
 use tribune_watch::{InstanceQuery, Runner, WatchPlan};
 
 use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
 use crate::queries::Queries;
+use crate::update_failures::{PERMISSION_DENIED, QueryOutcome, UpdateFailures, cause_of_request};
 
 const PAUSE_AFTER_BAD_ANSWER: Duration = Duration::from_secs(1);
 
@@ -56,6 +58,7 @@ struct Follower<'a> {
     target: String,
     /// The current problem, remembered so that it is logged only once.
     problem: Option<Problem>,
+    outcome: QueryOutcome<'a>,
 }
 
 impl InstanceSink for Instances {
@@ -74,7 +77,12 @@ impl InstanceSink for Instances {
 }
 
 /// Passes each change of a service's instances to `sink`, until the sink needs no more updates.
-pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
+pub async fn follow(
+    source: &Source,
+    api: &dyn AgentApi,
+    sink: &dyn InstanceSink,
+    failures: &UpdateFailures,
+) {
     let Source {
         service,
         datacenter,
@@ -106,6 +114,7 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
         sink,
         target,
         problem: None,
+        outcome: failures.add_query(),
     };
     let mut runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
     let mut token_changes = api.tokens();
@@ -125,6 +134,7 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             },
             Err(error) => {
                 let denial = Denial::of(&error);
+                follower.record_failure(cause_of_request(&error), &error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
                 // `runner` normally returns an answer only if the data has changed. Make it return
                 // the next one in any case, so that the error gets cleared. `restart` would do that
@@ -154,6 +164,7 @@ impl Follower<'_> {
         let rows = match Instances::decode(&answer.body) {
             Ok(rows) => rows,
             Err(error) => {
+                self.record_failure(Cause::Unknown, &error);
                 self.report(Problem::Unavailable, &error);
                 // Reading unchanged data again would not make it decodable, so the watch just waits
                 // for a change.
@@ -162,6 +173,8 @@ impl Follower<'_> {
         };
         let decode_time = decode_start.elapsed();
         if answer.is_filtered && rows.is_empty() {
+            let reason = "its token may not read the service, or the nodes of its instances";
+            self.record_failure(PERMISSION_DENIED, &reason);
             let no_error = "";
             self.report(Problem::Filtered, &no_error);
             let wants_updates = self.sink.hide();
@@ -169,6 +182,7 @@ impl Follower<'_> {
         }
         if self.problem.is_some() {
             self.problem = None;
+            self.outcome.succeeded();
             tracing::info!(
                 watch = self.target,
                 "a load balancer is reading its instances again"
@@ -202,6 +216,12 @@ impl Follower<'_> {
             }
         }
         left
+    }
+
+    fn record_failure(&self, cause: Cause, error: &dyn std::fmt::Display) {
+        let service = &self.source.service;
+        let text = format!("the balancer cannot read the instances of {service}: {error}");
+        self.outcome.failed(Failure::new(cause, &text));
     }
 
     /// Logs a problem, unless it is the one that was logged last.
@@ -266,7 +286,7 @@ mod tests {
             service: "web".to_owned(),
             ..Source::default()
         };
-        tasks.spawn(async move { follow(&source, &*api, &sink).await });
+        tasks.spawn(async move { follow(&source, &*api, &sink, &UpdateFailures::default()).await });
         port
     }
 

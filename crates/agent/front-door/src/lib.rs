@@ -24,9 +24,10 @@ mod observer;
 mod proxy;
 mod queries;
 mod tags;
+mod update_failures;
 
 pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};
-pub use tribune_edge::lifetime_until_expiry;
+pub use tribune_edge::{RouteTraffic, lifetime_until_expiry};
 
 pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;
@@ -35,3 +36,4 @@ pub use self::door::{FrontDoor, Location, Ready};
 pub use self::observer::Observer;
 pub use self::proxy::start_proxy;
 pub use self::queries::QueryLimit;
+pub use self::update_failures::UpdateFailures;

@@ -13,10 +13,16 @@ use tribune_mesh_control_core::service_health::join_instances;
 
 use crate::agent_api::AgentApi;
 use crate::instances::{self, InstanceSink, Source};
+use crate::update_failures::UpdateFailures;
 
 /// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
 /// `balancer` whenever the list changes. Returns when `balancer` needs no more updates.
-pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, balancer: &dyn InstanceSink) {
+pub(crate) async fn follow(
+    source: &Source,
+    api: &dyn AgentApi,
+    balancer: &dyn InstanceSink,
+    failures: &UpdateFailures,
+) {
     // The load balancer connects to a service's sidecar proxies, but must avoid a sidecar if the
     // instance behind it is unhealthy. So two queries run: `source` reads the sidecars, and
     // `service_source` reads the service's own instances.
@@ -35,8 +41,8 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, balancer: &dyn I
     let endpoint_sink = EndpointSink { backend: &backend };
     let service_sink = ServiceSink { backend: &backend };
     tokio::select! {
-        () = instances::follow(source, api, &endpoint_sink) => {}
-        () = instances::follow(&service_source, api, &service_sink) => {}
+        () = instances::follow(source, api, &endpoint_sink, failures) => {}
+        () = instances::follow(&service_source, api, &service_sink, failures) => {}
     }
 }
 
@@ -196,9 +202,12 @@ mod tests {
         };
         let (sender, drained) = watch::channel(Vec::new());
         let sink = Drained(sender);
-        timeout(Duration::from_secs(5), follow(&source, &api, &sink))
-            .await
-            .unwrap_err();
+        timeout(
+            Duration::from_secs(5),
+            follow(&source, &api, &sink, &UpdateFailures::default()),
+        )
+        .await
+        .unwrap_err();
         assert_eq!(*drained.borrow(), ["/sidecar"]);
     }
 }

@@ -4,12 +4,16 @@
 
 use std::net::SocketAddr;
 
+use tribune_acme::{CertificateFile, CertificateStatus};
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
-use tribune_base::clock::wall_ms;
-use tribune_edge::Edge;
-use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow};
+use tribune_base::clock::{now_s, wall_ms};
+use tribune_edge::{Edge, RouteTraffic};
+use tribune_outcomes::Failure;
+use tribune_outcomes::balancer::BalancerState;
+use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow, StepRow};
+use tribune_routes::inquiry::Site;
 use tribune_routes::model::{Action, Origin, Route, Step, Transport};
 use tribune_routes::report::{
     CertificateRow, Health, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
@@ -18,6 +22,8 @@ use tribune_routes::table::Table;
 
 use crate::certificates::SharedAcme;
 use crate::health::{HealthInspector, Problems};
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// A read-only handle for inspecting a running load balancer. Its list of listeners is fixed when
 /// it is created, but everything else reflects the current state.
@@ -64,12 +70,41 @@ impl Observer {
             .map(|(_, address)| (*address, self.inspector.health()))
     }
 
+    /// Returns the traffic of each route that has had requests since the previous call.
+    pub fn take_traffic(&self) -> Vec<RouteTraffic> {
+        self.edge.take_traffic()
+    }
+
+    /// Returns what keeps the routes, the instances or the mesh certificate from being updated.
+    pub fn update_failure(&self) -> Option<Failure> {
+        self.inspector.update_failure()
+    }
+
+    /// Returns what the reports of outcomes say about this front door, apart from its address.
+    pub fn state(&self) -> BalancerState {
+        let mut state = self.inspector.state();
+        let table = self.edge.table();
+        let listeners = table.settings().listeners.iter();
+        if let Some(listener) = listeners.min_by_key(|listener| !listener.has_tls) {
+            let owner = format!("the balancer at {}", listener.address);
+            let files = CertificateFile::of_store(self.edge.certificates()).into_iter();
+            let troubles = files.filter_map(|file| file.trouble(&owner, now_s()));
+            state.certificates.extend(troubles);
+        }
+        let ordered = self.acme.status().into_iter();
+        state
+            .certificates
+            .extend(ordered.filter_map(CertificateStatus::trouble));
+        state
+    }
+
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
+        let table = self.edge.table();
         let left_out = self.edge.left_out_instances();
         let Listing {
             mut routes,
             mut warnings,
-        } = explain::listing(&self.edge.table(), &left_out);
+        } = explain::listing(&table, &left_out);
         let mut certificates = self.certificates();
         let search = query.search.to_lowercase();
         let matches_search = |text: &String| text.to_lowercase().contains(&search);
@@ -81,6 +116,29 @@ impl Observer {
             });
             warnings.retain(|row| matches_search(&row.text));
             certificates.retain(|row| row.names.iter().any(matches_search));
+        }
+
+        if let Some(service) = &query.service {
+            routes.retain(|row| {
+                row.services()
+                    .any(|name| name.eq_ignore_ascii_case(service))
+            });
+            warnings.retain(|row| row.service.eq_ignore_ascii_case(service));
+        }
+        if let Some(origin) = &query.origin {
+            routes.retain(|row| row.origin == *origin);
+            for row in &mut routes {
+                let route = route_of(&table, row);
+                row.instances = route.map(|route| self.backends(route)).unwrap_or_default();
+            }
+            let services = || routes.iter().flat_map(RouteRow::services);
+            warnings.retain(|row| services().any(|service| service == row.service));
+        }
+        if query.service.is_some() || query.origin.is_some() {
+            let hosts = || routes.iter().flat_map(|route| &route.hosts);
+            let serves_any_host = routes.iter().any(|route| route.hosts.is_empty());
+            certificates
+                .retain(|row| serves_any_host || hosts().any(|name| covers(row, host::name(name))));
         }
 
         let route_count = routes.len();
@@ -96,6 +154,7 @@ impl Observer {
         let listeners = self.listeners.iter().map(listener).collect();
         let problems = self.problems();
         RoutesReport {
+            site: Site::default(),
             listeners,
             problems,
             routes,
@@ -106,18 +165,25 @@ impl Observer {
         }
     }
 
-    /// Returns a copy of `question` with its forwarding headers as the load balancer would use
-    /// them. `X-Forwarded-Proto` counts only if a trusted proxy has sent it.
-    fn with_effective_headers(&self, question: &Question) -> Question {
+    /// Returns `question` as the routes would see it. The forwarding headers count only if a
+    /// trusted proxy has sent them, and the client is then the one that this proxy names.
+    fn as_routes_see_it(&self, question: &Question) -> Question {
         let mut question = question.clone();
-        let is_trusted_client = question
-            .client
-            .is_some_and(|client| self.edge.trusts(client));
-        if !is_trusted_client {
+        let Some(proxy) = question.client.filter(|client| self.edge.trusts(*client)) else {
             question
                 .headers
                 .retain(|(name, _)| name != "x-forwarded-proto");
-        }
+            return question;
+        };
+        let headers = question.headers.iter();
+        let forwarded_for = headers.filter(|(name, _)| name == FORWARDED_FOR);
+        let client = self
+            .edge
+            .client_of(proxy, forwarded_for.map(|(_, value)| value.as_str()));
+        question.client = Some(client);
+        // The balancer appends its peer to the list, and some routes check every address in it.
+        let peer = (FORWARDED_FOR.to_owned(), proxy.to_string());
+        question.headers.push(peer);
         question
     }
 
@@ -132,11 +198,21 @@ impl Observer {
     /// If the URL is not valid, or no listener matches it.
     pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
         let table = self.edge.table();
-        let question = self.with_effective_headers(question);
+        let peer = question.client;
+        let question = self.as_routes_see_it(question);
 
         let left_out = self.edge.left_out_instances();
         let is_trusted = |hop| self.edge.trusts(hop);
-        let explanation = explain::explain(&table, &left_out, &question, &is_trusted)?;
+        let mut explanation = explain::explain(&table, &left_out, &question, &is_trusted)?;
+        if let Some((proxy, client)) = peer.zip(question.client)
+            && proxy.to_canonical() != client.to_canonical()
+        {
+            let step = StepRow {
+                step: format!("read X-Forwarded-For from the trusted proxy {proxy}"),
+                effect: format!("the client is {client}"),
+            };
+            explanation.steps.insert(0, step);
+        }
         let mut report = UrlReport {
             listen: self
                 .listen_address(&explanation.listener)
@@ -216,17 +292,16 @@ impl Observer {
         ))
     }
 
+    /// Returns the services that `route` forwards to, with their instances.
+    fn backends(&self, route: &Route) -> Vec<BalancedService> {
+        let keys = route.action.backends();
+        keys.map(|key| backend(key.service.clone(), self.edge.instances(key)))
+            .collect()
+    }
+
     /// Adds the services that `route` forwards to, with their instances, to `report`.
     fn add_backends(&self, report: &mut UrlReport, route: &Route, host: &str) {
-        let backend = |service, instances| BalancedService {
-            service,
-            instances,
-            ..BalancedService::default()
-        };
-        let keys = route.action.backends();
-        report.backends = keys
-            .map(|key| backend(key.service.clone(), self.edge.instances(key)))
-            .collect();
+        report.backends = self.backends(route);
         for key in route.action.backends() {
             if self
                 .edge
@@ -278,6 +353,14 @@ impl Observer {
             problem: status.problem.unwrap_or_default(),
         });
         from_files.chain(from_acme).collect()
+    }
+}
+
+fn backend(service: String, instances: Vec<BalancedInstance>) -> BalancedService {
+    BalancedService {
+        service,
+        instances,
+        ..BalancedService::default()
     }
 }
 
@@ -403,6 +486,29 @@ mod tests {
             );
         }
         assert_eq!(ask(&observer, "http://a/").obstacle, "");
+    }
+
+    #[tokio::test]
+    async fn behind_a_trusted_proxy_the_client_is_the_one_that_it_names() {
+        let observer = observer(&json!({
+            "listen": ":80",
+            "trusted_proxies": ["192.0.2.1"],
+            "routes": [{ "service": "web", "allow": ["10.0.0.0/8"] }],
+        }));
+        for (peer, named, expected) in [
+            ([192, 0, 2, 1], "10.0.0.1", Outcome::Forward),
+            ([192, 0, 2, 1], "10.0.0.1, 198.51.100.1", Outcome::Refused),
+            ([192, 0, 2, 2], "10.0.0.1", Outcome::Refused),
+        ] {
+            let question = Question {
+                url: "http://a/".to_owned(),
+                headers: vec![(FORWARDED_FOR.to_owned(), named.to_owned())],
+                client: Some(peer.into()),
+                ..Question::default()
+            };
+            let report = observer.explain(&question).unwrap();
+            assert_eq!(report.explanation.outcome, expected, "{peer:?} {named}");
+        }
     }
 
     #[tokio::test]

@@ -20,6 +20,7 @@ use tribune_routes::settings::Settings;
 use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, CatalogEvent, Reader};
+use crate::update_failures::UpdateFailures;
 
 /// The reader of the catalog pauses while this many updates are waiting.
 const QUEUED_EVENTS_MAX: usize = 256;
@@ -46,6 +47,8 @@ pub(crate) struct Progress {
     pub is_complete: watch::Sender<bool>,
     /// The error, if any, that keeps further changes of the catalog from arriving.
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
+    /// The failures of the separate queries for the instances of single backends.
+    pub updates: UpdateFailures,
 }
 
 /// Applies catalog updates to `mirror`, and passes the changed services to `edge`, which holds the

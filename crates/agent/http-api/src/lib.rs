@@ -19,6 +19,7 @@ pub mod dispatch;
 pub mod error;
 pub mod feed_request;
 pub mod filter;
+pub mod front_doors;
 pub mod lookup;
 pub mod meta;
 pub mod options;

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,10 +25,12 @@ use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, 
 use tribune_cluster::{ClusterError, Signal, SignalOutcome};
 use tribune_local_services::Local;
 use tribune_mesh_model::stream::XdsClient;
+use tribune_routes::inquiry::Inquiry;
+use tribune_routes::report::ROUTES_PATH;
 use tribune_state::Caller;
 
 use crate::api::relays::Relays;
-use crate::{Api, HttpError, access};
+use crate::{Api, HttpError, access, front_doors};
 
 /// The gossip event that tells an agent to fetch the requests that other agents have left for it
 /// with the leader. The payload is the name of the agent's node.
@@ -133,29 +136,39 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
 /// Agents have no port for calling each other, so this fetches the requests from the leader, and
 /// leaves each answer there for the sender to collect.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
-    let token = || api.security.access.agent_token();
+    let token = api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
-    let SignalOutcome::Fetched(requests) = signal(api, fetch, token()).await? else {
+    let SignalOutcome::Fetched(requests) = signal(api, fetch, token).await? else {
         return Ok(());
     };
-    for request in requests {
-        // A relayed request does not carry its sender's address, so it cannot be matched against
-        // the networks that may write.
-        let restricts_writers = !api.config.http.allow_write_from.is_empty();
-        let answer = if request.work.is_write() && restricts_writers {
-            refusal("allow_write_http_from")
-        } else if access::refuse_blocked(api, &own_route(&request)).is_err() {
-            refusal("block_endpoints")
-        } else {
-            carry_out(api, &request).await
-        };
-        let relay = Relay::Answer {
-            node: request.node,
-            id: request.id,
-            answer,
-        };
-        signal(api, relay, token()).await?;
+    // Changes must keep their order. A read may wait for a `tribune lb`, so reads run side by side.
+    let (writes, reads): (Vec<_>, Vec<_>) = requests
+        .into_iter()
+        .partition(|request| request.work.is_write());
+    for request in writes {
+        answer_one(api, request).await?;
     }
+    try_join_all(reads.into_iter().map(|request| answer_one(api, request))).await?;
+    Ok(())
+}
+
+async fn answer_one(api: &Api, request: RelayedRequest) -> Result<(), ClusterError> {
+    // A relayed request does not carry its sender's address, so it cannot be matched against the
+    // networks that may write.
+    let restricts_writers = !api.config.http.allow_write_from.is_empty();
+    let answer = if request.work.is_write() && restricts_writers {
+        refusal("allow_write_http_from")
+    } else if access::refuse_blocked(api, &own_route(&request)).is_err() {
+        refusal("block_endpoints")
+    } else {
+        carry_out(api, &request).await
+    };
+    let relay = Relay::Answer {
+        node: request.node,
+        id: request.id,
+        answer,
+    };
+    signal(api, relay, api.security.access.agent_token()).await?;
     Ok(())
 }
 
@@ -200,6 +213,10 @@ pub fn own_route(request: &RelayedRequest) -> String {
         // If a `LoadBalancers` request names a service instance, that instance is a mesh proxy, and
         // the request asks for the status of its xDS streams.
         (NodeWork::LoadBalancers, _) => "/v1/agent/xds".to_owned(),
+        (NodeWork::FrontDoors(inquiry), _) => {
+            let path = parse_inquiry(inquiry).map_or(ROUTES_PATH, |inquiry| inquiry.own_path());
+            path.to_owned()
+        }
     }
 }
 
@@ -211,6 +228,9 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
         // The recent results of the health checks.
         NodeWork::Runs => return json(&local.runs(id).await?),
         NodeWork::LoadBalancers => return balancer_or_proxy_status(api, id),
+        NodeWork::FrontDoors(inquiry) => {
+            return json(&front_doors::ask_own(api, &parse_inquiry(inquiry)?).await);
+        }
         NodeWork::Maintain { enable, reason } => Request::Maintain {
             service: (id != WHOLE_NODE).then(|| id.into()),
             enable: *enable,
@@ -230,6 +250,11 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     local.request(change).await?;
     log_change(request, id);
     Ok(String::new())
+}
+
+fn parse_inquiry(json: &str) -> Result<Inquiry, HttpError> {
+    serde_json::from_str(json)
+        .map_err(|error| HttpError::bad(format!("this agent does not know the request: {error}")))
 }
 
 /// Returns the status of the node's load balancers as JSON. If `id` names an instance, that is

@@ -21,6 +21,7 @@ pub mod internal_ui;
 pub mod kv;
 mod last_contact;
 pub mod list;
+pub mod load_balancers;
 pub mod mesh;
 mod openapi;
 pub mod operator;

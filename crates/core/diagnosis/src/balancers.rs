@@ -1,13 +1,14 @@
 //! The troubles of load balancers: certificates that expire soon or cannot be ordered or read, and
 //! routes that do not work.
 //!
-//! A balancer need not be an agent, so it reports them in a key. Its session holds that key, and
-//! so the report ends with the balancer.
+//! A balancer describes them in its reports of outcomes. Older balancers, and those whose reports
+//! are refused, write them to a key instead. Their session holds that key, so it ends with them.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tribune_api::time::GoTime;
+use tribune_outcomes::balancer::BalancerState;
+pub use tribune_outcomes::balancer::{CertificateTrouble, TROUBLES_MAX};
 use tribune_sorted::SortedMap;
 
 use crate::facts::Facts;
@@ -20,23 +21,11 @@ use crate::viewer::Viewer;
 /// Each key below it has JSON: a list of [`CertificateTrouble`], or a [`RoutingReport`]. Earlier
 /// servers skip whatever is not a list.
 pub const REPORT_PREFIX: &str = "tribune/certificate-reports/";
-/// A report has the certificates that expire first, or the first services by name.
-pub const TROUBLES_MAX: usize = 50;
-/// Every round of the diagnosis reads the reports, so they must be few and small.
+/// Every round of the diagnosis reads the keys, so they must be few and small.
 const REPORTS_MAX: usize = 200;
 const REPORT_BYTES_MAX: usize = 128 << 10;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct CertificateTrouble {
-    /// The host, or the file.
-    pub name: String,
-    /// None if there is no certificate.
-    pub expires: Option<GoTime>,
-    pub cause: String,
-}
-
-/// What keeps a front door from serving its routes.
+/// What keeps a front door from serving its routes, in the form that is written to a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RoutingReport {
@@ -59,34 +48,20 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut by_name = SortedMap::<String, Vec<(String, CertificateTrouble)>>::new();
     let mut by_service = SortedMap::<String, Finding>::new();
     let mut failing = SortedMap::<String, Finding>::new();
-    for row in facts
-        .view
-        .kv()
-        .under(&REPORT_PREFIX.into())
-        .take(REPORTS_MAX)
-    {
-        let session = row.session().and_then(|id| facts.view.sessions().get(id));
-        let Some(session) = session.filter(|_| row.value().len() <= REPORT_BYTES_MAX) else {
-            continue;
-        };
-        let node = session.node.as_str();
-        if row.value().starts_with(b"{") {
-            let report: RoutingReport = serde_json::from_slice(row.value()).unwrap_or_default();
-            failing.extend(failure(&report, node).map(|finding| (finding.key.clone(), finding)));
-            for (service, cause) in report.refused_tags.into_iter().take(TROUBLES_MAX) {
-                let finding = by_service.entry(service);
-                let finding = finding.or_insert_with_key(|service| refusal(service, node, &cause));
-                finding.nodes.insert(node.to_owned());
-            }
-            continue;
+    let in_keys = states_in_keys(facts);
+    let in_keys = in_keys.iter().map(|(node, state)| (*node, state));
+    for (node, state) in in_keys.chain(reported_states(facts)) {
+        failing.extend(failure(state, node).map(|finding| (finding.key.clone(), finding)));
+        for (service, cause) in state.refused_tags.iter().take(TROUBLES_MAX) {
+            let finding = by_service.entry(service.clone());
+            let finding = finding.or_insert_with(|| refusal(service, node, cause));
+            finding.nodes.insert(node.to_owned());
         }
-        let troubles: Vec<CertificateTrouble> =
-            serde_json::from_slice(row.value()).unwrap_or_default();
-        for trouble in troubles.into_iter().take(TROUBLES_MAX) {
+        for trouble in state.certificates.iter().take(TROUBLES_MAX) {
             by_name
                 .entry(trouble.name.clone())
                 .or_default()
-                .push((node.to_owned(), trouble));
+                .push((node.to_owned(), trouble.clone()));
         }
     }
     let of_certificates = by_name
@@ -98,13 +73,64 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn failure(report: &RoutingReport, node: &str) -> Option<Finding> {
-    let RoutingReport {
-        balancer,
+/// Returns each balancer that still reports, with its node.
+fn reported_states(facts: &Facts) -> impl Iterator<Item = (&str, &BalancerState)> {
+    let current = facts
+        .outcomes
+        .reports
+        .iter()
+        .filter(|known| !known.is_silent);
+    current.flat_map(|known| {
+        let node = known.report.reporter.node.as_str();
+        known
+            .report
+            .balancers
+            .iter()
+            .map(move |state| (node, state))
+    })
+}
+
+/// Returns what balancers have written to keys, each with the node of its session.
+fn states_in_keys(facts: &Facts) -> Vec<(&str, BalancerState)> {
+    let mut states = Vec::new();
+    let prefix = REPORT_PREFIX.into();
+    for row in facts.view.kv().under(&prefix).take(REPORTS_MAX) {
+        let session = row.session().and_then(|id| facts.view.sessions().get(id));
+        if let Some(session) = session
+            && row.value().len() <= REPORT_BYTES_MAX
+        {
+            states.push((session.node.as_str(), parse_key(row.value())));
+        }
+    }
+    states
+}
+
+/// A damaged value says nothing.
+fn parse_key(json: &[u8]) -> BalancerState {
+    if !json.starts_with(b"{") {
+        return BalancerState {
+            certificates: serde_json::from_slice(json).unwrap_or_default(),
+            ..BalancerState::default()
+        };
+    }
+    let report: RoutingReport = serde_json::from_slice(json).unwrap_or_default();
+    BalancerState {
+        address: report.balancer,
+        is_front_door: true,
+        failures: report.failures,
+        delays: report.delays,
+        refused_tags: report.refused_tags,
+        certificates: Vec::new(),
+    }
+}
+
+fn failure(state: &BalancerState, node: &str) -> Option<Finding> {
+    let BalancerState {
+        address: balancer,
         failures,
         delays,
         ..
-    } = report;
+    } = state;
     let causes: Vec<_> = failures.iter().chain(delays).map(String::as_str).collect();
     if causes.is_empty() {
         return None;
@@ -125,8 +151,9 @@ fn refusal(service: &str, node: &str, cause: &str) -> Finding {
 }
 
 fn finding(reports: &[(String, CertificateTrouble)], now_ms: u64) -> Option<Finding> {
-    let urgency = |trouble: &CertificateTrouble| (trouble.expires.is_none(), trouble.expires);
-    let (node, worst) = reports.iter().min_by_key(|(_, trouble)| urgency(trouble))?;
+    let (node, worst) = reports
+        .iter()
+        .min_by_key(|(_, trouble)| trouble.urgency())?;
     let mut finding = match worst.expires {
         Some(expires) => expiring(BalancerCertificate, &day_of(expires), now_ms),
         // Any service can name a host that does not exist, which must not page anybody.

@@ -1,6 +1,16 @@
-//! What a load balancer says about itself in each report, even while nothing fails.
+//! What a load balancer says about itself in each report, even while no request fails.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tribune_api::time::GoTime;
+
+use crate::report::REPORT_BYTES_MAX;
+
+/// The most certificates, and the most services with refused tags, that a balancer reports.
+pub const TROUBLES_MAX: usize = 50;
+/// All balancers of a process share this part of its report. The rest is for its activities.
+pub const BALANCERS_BYTES_MAX: usize = REPORT_BYTES_MAX / 2;
 
 /// A front door, or a balancer that runs outside an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -8,4 +18,70 @@ use serde::{Deserialize, Serialize};
 pub struct BalancerState {
     /// The address of the balancer's first listener.
     pub address: String,
+    /// True if the balancer has a table of routes.
+    pub is_front_door: bool,
+    /// Why the balancer itself makes requests fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<String>,
+    /// Why its routes, instances or certificate for the mesh may be out of date.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delays: Vec<String>,
+    /// Maps each service to the reason why one of its routes is closed, or why a route or an
+    /// instance is left out.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub refused_tags: BTreeMap<String, String>,
+    /// The certificates that need attention, with the most urgent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificates: Vec<CertificateTrouble>,
+}
+
+impl BalancerState {
+    /// Shortens the longer of the two lists of tags and certificates, until the state's JSON has at
+    /// most `bytes_max` bytes or both are empty.
+    pub fn shorten_to(&mut self, bytes_max: usize) {
+        while serde_json::to_vec(self).is_ok_and(|json| json.len() > bytes_max) {
+            if self.refused_tags.len() > self.certificates.len() {
+                self.refused_tags.pop_last();
+            } else if self.certificates.pop().is_none() {
+                return;
+            }
+        }
+    }
+}
+
+/// A certificate that expires soon, or cannot be read or ordered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CertificateTrouble {
+    /// The host, or the file.
+    pub name: String,
+    /// `None` if there is no certificate.
+    pub expires: Option<GoTime>,
+    pub cause: String,
+}
+
+impl CertificateTrouble {
+    /// The certificate that expires first has the smallest value. Names without one come last.
+    pub fn urgency(&self) -> impl Ord + use<> {
+        (self.expires.is_none(), self.expires)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_refused_tags_do_not_push_out_a_certificate() {
+        let refusal = |number| (format!("service-{number}"), "x".repeat(800));
+        let mut state = BalancerState {
+            refused_tags: (0..TROUBLES_MAX).map(refusal).collect(),
+            certificates: vec![CertificateTrouble::default()],
+            ..BalancerState::default()
+        };
+        state.shorten_to(BALANCERS_BYTES_MAX);
+        assert!(serde_json::to_vec(&state).unwrap().len() <= BALANCERS_BYTES_MAX);
+        assert_eq!(state.certificates.len(), 1);
+        assert!(state.refused_tags.len() > 20);
+    }
 }

@@ -8,7 +8,9 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod explain;
+pub mod inquiry;
 pub mod model;
+pub mod probe;
 pub mod report;
 pub mod settings;
 pub mod table;

@@ -5,17 +5,24 @@
 use serde::{Deserialize, Serialize};
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
+use tribune_outcomes::ActivityReport;
 
 use crate::explain::{Explanation, RouteRow, WarningRow};
+use crate::inquiry::Site;
 
 pub const ROUTES_PATH: &str = "/v1/agent/load-balancers/routes";
 pub const URL_PATH: &str = "/v1/agent/why/url";
 
 /// Selects the rows that a `RoutesReport` contains.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct RoutesQuery {
     /// Only rows that contain this string are reported. Case is ignored.
     pub search: String,
+    /// Only the routes that this service declares or serves are reported, with its warnings.
+    pub service: Option<String>,
+    /// Only the route with this origin is reported, with its instances, warnings and certificates.
+    pub origin: Option<String>,
     /// The number of routes to skip at the start of the list, for paging.
     pub offset: usize,
     /// The maximum length of each list in the report: routes, warnings and certificates.
@@ -25,6 +32,8 @@ pub struct RoutesQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RoutesReport {
+    #[serde(flatten)]
+    pub site: Site,
     pub listeners: Vec<ListenerRow>,
     /// Why the routes may be outdated or incomplete.
     pub problems: Vec<String>,
@@ -77,6 +86,8 @@ pub struct Health {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UrlReport {
+    #[serde(flatten)]
+    pub site: Site,
     /// The address of the listener.
     pub listen: String,
     /// Why the routing table may be outdated or incomplete, or why a TLS handshake may fail.
@@ -115,6 +126,12 @@ impl UrlReport {
             return true;
         }
         is_ejected(instance) && self.uses_last_resort()
+    }
+
+    /// What has recently happened to the real requests of the route, for each of its services.
+    pub fn traffic(&self) -> &[ActivityReport] {
+        let route = self.explanation.route.as_ref();
+        route.map_or(&[], |route| &route.traffic)
     }
 
     pub fn instances(&self) -> impl Iterator<Item = &BalancedInstance> {

@@ -21,6 +21,7 @@ struct Registry {
     started_at: Instant,
     trackers: SortedMap<Activity, Tracker>,
     balancers: SortedMap<String, BalancerState>,
+    are_reports_refused: bool,
 }
 
 impl Default for Registry {
@@ -29,6 +30,7 @@ impl Default for Registry {
             started_at: Instant::now(),
             trackers: SortedMap::new(),
             balancers: SortedMap::new(),
+            are_reports_refused: false,
         }
     }
 }
@@ -79,6 +81,15 @@ impl Outcomes {
     pub fn report(&self, reporter: Reporter) -> Report {
         let balancers = self.registry().balancers.values().cloned().collect();
         Report::new(reporter, self.activities(), balancers)
+    }
+
+    /// True if the last report that got an answer was refused, as older servers do.
+    pub fn are_reports_refused(&self) -> bool {
+        self.registry().are_reports_refused
+    }
+
+    pub(crate) fn set_reports_refused(&self, are_refused: bool) {
+        self.registry().are_reports_refused = are_refused;
     }
 
     /// The time since this registry was created, which is the clock of its records.

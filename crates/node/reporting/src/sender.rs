@@ -62,6 +62,9 @@ async fn keep_sending<'a>(
         let delivery = delivery.unwrap_or(Delivery::Failed);
         let failing = report.failing().count();
         tracing::debug!(failing, ?delivery, "sent a report of outcomes");
+        if delivery != Delivery::Failed {
+            outcomes.set_reports_refused(delivery == Delivery::Refused);
+        }
         match delivery {
             Delivery::Accepted => schedule.record_delivery(now, &report),
             Delivery::Failed => {}

@@ -73,7 +73,7 @@ impl CertificateFile {
     }
 
     /// Returns the problem to report if the file cannot be read or its certificate expires soon.
-    fn trouble(self, owner: &str, now_s: i64) -> Option<CertificateTrouble> {
+    pub fn trouble(self, owner: &str, now_s: i64) -> Option<CertificateTrouble> {
         let expires_soon = self
             .validity
             .as_ref()

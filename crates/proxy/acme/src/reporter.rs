@@ -1,4 +1,5 @@
-//! Keeps a report for `tribune status` up to date, for as long as there is something to report.
+//! Keeps a key with problems for `tribune status` up to date. A load balancer needs this only while
+//! the servers refuse its reports of outcomes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl Reporter {
             "report the trouble with its routes to `tribune status`",
         );
         Reporter::start(key, ROUTING_PAUSE, move |key| {
-            key.set(examine().as_ref().map(to_json))
+            key.set_report(|| examine().as_ref().map(to_json));
         })
     }
 

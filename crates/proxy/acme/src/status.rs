@@ -39,6 +39,17 @@ pub struct CertificateStatus {
     pub problem: Option<String>,
 }
 
+impl CertificateStatus {
+    /// Returns the problem for `tribune status` to show, if the certificate has one.
+    pub fn trouble(self) -> Option<CertificateTrouble> {
+        Some(CertificateTrouble {
+            name: self.name,
+            expires: self.expires,
+            cause: self.problem?,
+        })
+    }
+}
+
 /// Returns the status of every host name that needs a certificate.
 pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
     let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
@@ -121,21 +132,11 @@ pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     loop {
         let troubles = all_statuses(&shared)
             .into_iter()
-            .filter_map(to_trouble)
+            .filter_map(CertificateStatus::trouble)
             .collect();
         report(&shared.report, troubles);
         sleep(REPORT_PAUSE).await;
     }
-}
-
-/// Converts a certificate's status to a problem for `tribune status` to show. Returns `None` if the
-/// certificate has no problem.
-fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
-    Some(CertificateTrouble {
-        name: status.name,
-        expires: status.expires,
-        cause: status.problem?,
-    })
 }
 
 /// Starts the background task that writes this load balancer's certificate problems to a KV key,
@@ -162,14 +163,9 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
 /// If there are no problems, the key is deleted. The key is locked by a session, which must be
 /// renewed regularly, and deleting the key spares a healthy load balancer that work.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
-    // Sort by expiry, with the names that have no certificate last.
-    troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
+    troubles.order_by_key(CertificateTrouble::urgency);
     troubles.truncate(TROUBLES_MAX);
-    if troubles.is_empty() {
-        key.set(None);
-    } else {
-        key.set(Some(to_json(&troubles)));
-    }
+    key.set_report(|| (!troubles.is_empty()).then(|| to_json(&troubles)));
 }
 
 #[cfg(test)]

@@ -13,10 +13,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hyper::HeaderMap;
+use hyper::header::HeaderValue;
 use tokio::sync::watch;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::Selection;
-use tribune_balancer::proxy::Rules;
+use tribune_balancer::proxy::{Rules, original_client};
 use tribune_cert_store::CertificateStore;
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Effect, Warning};
@@ -32,6 +34,7 @@ use crate::plan::Plan;
 use crate::port::Port;
 use crate::shared::{Challenges, Routing, Shared};
 use crate::tls::ServerTls;
+use crate::traffic::{self, RouteTraffic};
 
 /// A handle to an edge proxy. All clones control the same proxy.
 #[derive(Clone)]
@@ -106,6 +109,7 @@ impl Edge {
             self.shared.set_complete();
             for service in services {
                 self.set_service(&service, Vec::new(), &BTreeSet::new());
+                self.shared.lost_routes.forget(&service);
             }
         }
     }
@@ -147,6 +151,11 @@ impl Edge {
         // period (`may_come_back`), in case their agents are only restarting. So forget a service
         // without instances only if no such period is running.
         let is_gone = rows.is_empty() && !may_come_back;
+        if is_gone {
+            self.shared.lost_routes.add(&changes.routes_removed);
+        } else {
+            self.shared.lost_routes.forget(service);
+        }
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
@@ -195,6 +204,25 @@ impl Edge {
             .config
             .balancer
             .trusts(client.to_canonical())
+    }
+
+    /// Returns the client's address as routes see it, for a request from `peer` with these values
+    /// of `X-Forwarded-For`.
+    pub fn client_of<'a>(
+        &self,
+        peer: IpAddr,
+        forwarded_for: impl Iterator<Item = &'a str>,
+    ) -> IpAddr {
+        let mut headers = HeaderMap::new();
+        for value in forwarded_for.flat_map(HeaderValue::from_str) {
+            headers.append("x-forwarded-for", value);
+        }
+        original_client(&headers, peer.to_canonical(), |hop| self.trusts(hop))
+    }
+
+    /// Returns the traffic of each route that has had requests since the previous call.
+    pub fn take_traffic(&self) -> Vec<RouteTraffic> {
+        traffic::take(&self.shared)
     }
 
     pub fn table(&self) -> Table {

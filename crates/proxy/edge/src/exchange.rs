@@ -14,11 +14,13 @@ use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
 use tribune_balancer::proxy::router::Exchange;
 use tribune_request_log::{Labels, Record};
+use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
 use crate::middlewares::PlannedStep;
 use crate::middlewares::in_flight::Permit;
 use crate::plan::Plan;
+use crate::probe;
 use crate::sticky::Affinity;
 
 #[derive(Default)]
@@ -40,6 +42,8 @@ pub(crate) struct OpenExchange {
     /// A route may divide its traffic among several backends. This is the index of the backend that
     /// gets the request, which is kept for the log.
     split: Cell<Option<usize>>,
+    /// True if the request is a probe, whose response says how far it has come.
+    is_probe: Cell<bool>,
 }
 
 /// What a request's sticky cookie asked for, and where the request really went. If the two differ,
@@ -64,6 +68,19 @@ impl OpenExchange {
 
     pub fn set_split(&self, position: usize) {
         self.split.set(Some(position));
+    }
+
+    pub fn mark_as_probe(&self) {
+        self.is_probe.set(true);
+    }
+
+    /// Returns the last stage that the request has reached.
+    fn stage(&self) -> Stage {
+        match self.route.get() {
+            Some(_) if self.split.get().is_some() => Stage::Instance,
+            Some(entry) if !entry.route.is_closed() => Stage::Middleware,
+            _ => Stage::Route,
+        }
     }
 
     pub fn set_route(&self, entry: &Arc<Entry>) {
@@ -136,6 +153,9 @@ impl Exchange for OpenExchange {
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         if let Some(plan) = self.route.get().and_then(|entry| entry.attached()) {
             self.change_response(plan, headers);
+        }
+        if self.is_probe.get() {
+            probe::describe(self.stage(), problem, headers);
         }
         if let Some(record) = self.record.get() {
             record.answer(status, headers, problem);

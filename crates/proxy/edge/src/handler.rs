@@ -16,7 +16,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Decision, Dispatch, Forward, MaybePending};
-use tribune_balancer::proxy::{Refusal, Reply, random, set_path};
+use tribune_balancer::proxy::{Fault, FaultKind, Refusal, Reply, random, set_path};
 use tribune_routes::model::{
     self, Action, Connection, Headers, Origin, Redirect, Request, Rewrite, Rewritten, Route, Step,
     challenge_token,
@@ -29,7 +29,7 @@ use crate::middlewares::{Authentication, PlannedStep, forbidden, headers};
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
-use crate::{forwarded, split, tls, trailers};
+use crate::{forwarded, probe, split, tls, trailers};
 
 /// Handles one HTTP request: finds its route, runs the route's steps, and chooses a backend.
 pub(crate) struct RequestHandler<'a> {
@@ -107,6 +107,11 @@ impl<'a> RequestHandler<'a> {
                 self.dispatch.watch(exchange.clone());
             }
         }
+        if probe::take_mark(head) {
+            let exchange = self.exchange.get_or_insert_default();
+            exchange.mark_as_probe();
+            self.dispatch.watch(exchange.clone());
+        }
         if let Some(challenges) = &routing.challenges
             && challenge_token(head.uri.path()).is_some()
         {
@@ -162,7 +167,9 @@ impl<'a> RequestHandler<'a> {
             Lookup::Redirect(reply) => Ok(Decision::Respond(reply)),
             Lookup::Unknown => {
                 let text = "the routes are not known: the load balancer cannot read the catalog";
-                Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text))
+                self.dispatch.count_in(&shared.unrouted);
+                let fault = Fault::new(FaultKind::InstancesUnread, text);
+                Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text).with_fault(fault))
             }
         }
     }
@@ -226,12 +233,23 @@ impl<'a> RequestHandler<'a> {
         }
         let Found { entry, path } = match lookup {
             Ok(found) => found,
-            Err(LookupError::NoRoute) => return Err(not_found()),
+            Err(LookupError::NoRoute) => {
+                let lost_routes = &self.session.port.shared.lost_routes;
+                self.with_request(head, |request| lost_routes.count_if_lost(request));
+                return Err(not_found());
+            }
             Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
         };
         if let Some(exchange) = &self.exchange {
             exchange.set_route(entry);
         }
+        tracing::debug!(
+            request = self.dispatch.request_number(),
+            listener = self.session.port.listener.name,
+            client = %self.client_ip,
+            route = %entry.route.origin,
+            "found the route of the request"
+        );
 
         let handshake = self.session.tls.as_ref();
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
@@ -307,7 +325,14 @@ impl<'a> RequestHandler<'a> {
         entry: &'e Arc<Entry>,
         head: &mut Parts,
     ) -> Result<Stop<'e>, Refusal> {
-        for step in Plan::of(entry)?.steps.iter().skip(self.next_step) {
+        let plan = Plan::of(entry)?;
+        self.dispatch.count_in(&plan.tally);
+        for step in plan.steps.iter().skip(self.next_step) {
+            tracing::debug!(
+                request = self.dispatch.request_number(),
+                middleware = entry.route.steps.get(self.next_step).map(display),
+                "running a middleware"
+            );
             match step {
                 PlannedStep::Redirect(redirect) => {
                     if let Some(reply) = self.redirect(redirect, head)? {
@@ -381,6 +406,8 @@ impl<'a> RequestHandler<'a> {
             Action::Respond { status, body } => {
                 // An invalid status is a misconfiguration, for which `closed` builds a 503.
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
+                // The operator has chosen this response, so even a 503 is not a failure.
+                self.dispatch.count_as_served();
                 return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
             Action::Closed(_) => return Err(closed()),
@@ -398,6 +425,9 @@ impl<'a> RequestHandler<'a> {
     ) -> Result<Decision, Refusal> {
         let BackendChoice { split_index, pin } = choice;
         let split = plan.splits.get(split_index).ok_or_else(closed)?;
+        if plan.splits.len() > 1 {
+            self.dispatch.count_in(&split.tally);
+        }
         for split_rewrite in &split.rewrites {
             rewrite(split_rewrite, head)?;
         }

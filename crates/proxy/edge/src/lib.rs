@@ -17,6 +17,7 @@ mod handler;
 mod middlewares;
 mod plan;
 mod port;
+mod probe;
 mod recorder;
 mod session;
 mod shared;
@@ -25,6 +26,7 @@ mod sticky;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traffic;
 mod trailers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -34,6 +36,7 @@ pub use self::config::{Config, ConfigError, MeshTls};
 pub use self::edge::Edge;
 pub use self::shared::Challenges;
 pub use self::tls::{TlsSetupError, lifetime_until_expiry};
+pub use self::traffic::RouteTraffic;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

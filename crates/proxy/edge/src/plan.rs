@@ -8,9 +8,9 @@ use std::time::Duration;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use smallvec::SmallVec;
-use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
-use tribune_routes::model::{Action, HostHeader, Origin, Rewrite, Route};
+use tribune_balancer::proxy::{Refusal, Tally};
+use tribune_routes::model::{Action, HostHeader, Rewrite, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
@@ -28,6 +28,9 @@ pub(crate) struct Plan {
     pub splits: SmallVec<[PlannedSplit; 1]>,
     /// The cookie that keeps a client with the same instance, if the route has one.
     pub sticky: Option<Box<Sticky>>,
+    /// Counts the requests that end before a backend is chosen. A route with one backend shares
+    /// this tally with it.
+    pub tally: Arc<Tally>,
 }
 
 /// One of the backends among which a route splits its requests.
@@ -42,6 +45,8 @@ pub(crate) struct PlannedSplit {
     /// gets its share of requests anyway, and those requests wait for the fetch. If the fetch takes
     /// longer, the route's other backends take over that share.
     pub planned_at: Duration,
+    /// Counts the route's requests for this backend.
+    pub tally: Arc<Tally>,
 }
 
 impl Plan {
@@ -60,8 +65,13 @@ impl Plan {
             Action::Forward(forward) => Sticky::new(forward).map(Box::new),
             _ => None,
         };
+        let tally = match splits.as_slice() {
+            [only] => only.tally.clone(),
+            _ => Arc::default(),
+        };
         Plan {
-            name: name_of(route),
+            name: route.origin.route_name().into(),
+            tally,
             steps,
             splits,
             sticky,
@@ -90,6 +100,7 @@ impl PlannedSplit {
             host,
             rewrites: rewrites.into(),
             planned_at: now(),
+            tally: Arc::default(),
         }
     }
 }
@@ -109,16 +120,6 @@ fn splits_of(route: &Route, backends: &mut Backends) -> SmallVec<[PlannedSplit; 
             })
             .collect(),
         Action::Redirect(_) | Action::Respond { .. } | Action::Closed(_) => SmallVec::new(),
-    }
-}
-
-/// Names a route after the setting or the service tag that defines it.
-fn name_of(route: &Route) -> Box<str> {
-    match &route.origin {
-        Origin::Settings { position } => format!("routes[{position}]").into(),
-        Origin::Fabio { prefix, .. } => prefix.as_str().into(),
-        Origin::Traefik { router, .. } => router.as_str().into(),
-        Origin::Fallback => "service".into(),
     }
 }
 

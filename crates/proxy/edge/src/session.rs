@@ -11,8 +11,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use tribune_balancer::proxy::router::{
-    Addresses, Backend, ClientAddress, ConnectionHandler, Dispatch, Exchange, Forward, Handler,
-    MaybePending,
+    Addresses, ClientAddress, ConnectionHandler, Dispatch, Exchange, Forward, Handler, MaybePending,
 };
 use tribune_balancer::proxy::{Refusal, random};
 use tribune_request_log::{Client, Record};
@@ -139,10 +138,19 @@ pub(crate) fn choose_for_connection(
         None => Rc::<OpenExchange>::default(),
     };
     exchange.set_route(entry);
-    let backend = choose_tcp_backend(entry, client_ip, &exchange).inspect_err(|refusal| {
-        exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
+    let route = &entry.route.origin;
+    tracing::debug!(client = %client_ip, %route, "found the route of a connection");
+    let plan = Plan::of(entry)?;
+    let chosen = choose_tcp_backend(entry, plan, client_ip, &exchange);
+    let mut forward = chosen.inspect_err(|refusal| {
+        let reason = refusal.text();
+        tracing::debug!(client = %client_ip, reason, "the route refused the connection");
+        exchange.answer(refusal.status, &mut HeaderMap::new(), reason);
+        match refusal.fault() {
+            Some(fault) => plan.tally.count_failed(fault),
+            None => plan.tally.count_served(),
+        }
     })?;
-    let mut forward = Forward::to(backend);
     forward.exchange = Some(exchange);
     Ok(forward)
 }
@@ -150,10 +158,10 @@ pub(crate) fn choose_for_connection(
 /// Runs the steps of a TCP route, and picks one of its weighted destinations (splits) at random.
 fn choose_tcp_backend(
     entry: &Entry,
+    plan: &Plan,
     client: IpAddr,
     exchange: &OpenExchange,
-) -> Result<Arc<Backend>, Refusal> {
-    let plan = Plan::of(entry)?;
+) -> Result<Forward, Refusal> {
     for step in &plan.steps {
         match step {
             PlannedStep::Addresses(list) if list.refuses_client(client) => {
@@ -175,5 +183,7 @@ fn choose_tcp_backend(
     let position = split::choose(forward, &plan.splits, random(), preferred_split);
     exchange.set_split(position);
     let chosen = plan.splits.get(position).ok_or_else(closed)?;
-    chosen.slot.backend()
+    let mut to_backend = Forward::to(chosen.slot.backend()?);
+    to_backend.tally = Some(chosen.tally.clone());
+    Ok(to_backend)
 }

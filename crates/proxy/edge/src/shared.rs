@@ -13,6 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use tribune_balancer::proxy::Tally;
 use tribune_cert_store::CertificateStore;
 use tribune_routes::table::Table;
 
@@ -20,6 +21,7 @@ use crate::config::Config;
 use crate::middlewares::basic_auth::Hashers;
 use crate::middlewares::rate_limit::Buckets;
 use crate::tls::ServerTls;
+use crate::traffic::LostRoutes;
 
 pub(crate) struct Shared {
     pub routing: ArcSwap<Routing>,
@@ -28,6 +30,9 @@ pub(crate) struct Shared {
     pub buckets: Buckets,
     /// Limits how many password hashes for basic authentication run at once.
     pub hashers: Hashers,
+    /// Counts the requests that arrive while the routes are not known.
+    pub unrouted: Arc<Tally>,
+    pub lost_routes: LostRoutes,
     /// True once the route table has the routes from all service tags.
     is_complete: AtomicBool,
     /// Wakes the tasks that wait for `is_complete`.
@@ -68,6 +73,8 @@ impl Shared {
             certificates,
             buckets: Buckets::default(),
             hashers: Hashers::default(),
+            unrouted: Arc::default(),
+            lost_routes: LostRoutes::default(),
             completed: Notify::new(),
             has_wait_timed_out: AtomicBool::new(false),
         }

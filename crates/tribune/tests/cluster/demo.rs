@@ -72,6 +72,10 @@ fn the_demo_greets_first_and_has_something_for_every_page() {
         ("/v1/session/list", &["theleaderofapi"]),
         ("/v1/kv/demo/?applied", &[r#""current""#]),
         ("/v1/agent/load-balancers", &["web-1", "web-2"]),
+        (
+            "/v1/load-balancers/routes?service=api",
+            &[r#""HasSucceeded":true"#],
+        ),
     ] {
         await_response(agent, path, texts);
     }

@@ -69,7 +69,9 @@ impl AgentApi for InProcess {
 
     fn cluster(&self) -> Cluster {
         let handle = self.0.clone();
+        let outcomes = handle.api().monitoring.outcomes.clone();
         Cluster::new(move |request| send_with_agent_token(handle.clone(), request))
+            .with_report_keys_if(move || outcomes.are_reports_refused())
     }
 }
 

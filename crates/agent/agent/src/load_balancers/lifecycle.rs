@@ -4,7 +4,7 @@
 //! 2. The resulting `PreparedSettings` start a new balancer, or change a running one.
 //! 3. A running `Balancer` is finally split into the parts of `Stopping`.
 //!
-//! Only this file tells the two kinds of balancer apart.
+//! Apart from the reports of outcomes, only this file tells the two kinds of balancer apart.
 //!
 //! Invariant: preparing never affects a running balancer, so a reload can still be abandoned.
 
@@ -22,6 +22,7 @@ use super::draining::Draining;
 use super::front_door::PreparedFrontDoor;
 use super::observers::FrontDoorObserver;
 use super::plain::{self, Plain};
+use super::reporting::Monitor;
 
 /// A running load balancer, of one of two kinds.
 ///
@@ -72,6 +73,14 @@ impl Balancer {
         match self {
             Balancer::Plain(plain) => Box::new(plain.observer()),
             Balancer::FrontDoor(front_door) => Box::new(FrontDoorObserver(front_door.observer())),
+        }
+    }
+
+    /// Returns the handle through which the balancer's outcomes are read.
+    pub fn monitor(&self) -> Monitor {
+        match self {
+            Balancer::Plain(plain) => plain.monitor(),
+            Balancer::FrontDoor(front_door) => Monitor::FrontDoor(front_door.observer()),
         }
     }
 

@@ -14,6 +14,8 @@ mod lifecycle;
 mod observers;
 pub(crate) mod plain;
 pub(crate) mod ports;
+mod reporting;
+mod route_trackers;
 mod socket_reuse;
 pub mod status;
 
@@ -23,12 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_balancer::Instance;
+use tribune_balancer::route::BY_HOST;
 use tribune_base::Failure;
 pub use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL};
+use tribune_certificates::expiry;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
-use tribune_front_door::AgentApi;
 pub use tribune_front_door::Location;
+use tribune_front_door::{AgentApi, CertificateFile};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
 use tribune_ordering::Order as _;
@@ -37,6 +41,7 @@ use self::draining::Draining;
 use self::in_process::InProcess;
 use self::lifecycle::{Balancer, Description, PreparedSettings, is_same_kind};
 pub use self::ports::listen;
+use self::reporting::{Monitored, Reporting};
 use self::socket_reuse::ListenerPosition;
 
 /// The running load balancers.
@@ -47,6 +52,8 @@ pub struct LoadBalancers {
     running: Vec<Running>,
     /// The listeners that are no longer in use, but are still completing their requests.
     draining: Draining,
+    /// Records the outcomes of the running balancers. It is `None` until there is one.
+    reporting: Option<Reporting>,
 }
 
 /// The program that runs the balancers.
@@ -72,6 +79,8 @@ struct Running {
 struct Setup {
     config: BalancerConfig,
     location: Location,
+    /// True in `tribune lb`, and false in an agent.
+    is_separate: bool,
     /// One listening socket for each address in `config`, in the same order.
     sockets: Vec<TcpListener>,
 }
@@ -94,6 +103,7 @@ impl LoadBalancers {
             observers,
             running: Vec::new(),
             draining: Draining::default(),
+            reporting: None,
         }
     }
 
@@ -169,6 +179,7 @@ impl LoadBalancers {
             setup: Setup {
                 config,
                 location,
+                is_separate: matches!(owner, Owner::Command { .. }),
                 sockets,
             },
             reused_position,
@@ -267,6 +278,7 @@ impl LoadBalancers {
         }
 
         self.observers.replace(self.running_observers());
+        self.update_reporting();
         self.draining.forget_finished();
         for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
@@ -280,6 +292,17 @@ impl LoadBalancers {
         } else {
             Err(failures.join("; ").into())
         }
+    }
+
+    fn update_reporting(&mut self) {
+        if self.running.is_empty() {
+            self.reporting = None;
+            return;
+        }
+        let outcomes = self.observers.outcomes();
+        self.reporting
+            .get_or_insert_with(|| Reporting::start(outcomes.clone()))
+            .replace(self.running.iter().filter_map(Running::monitored).collect());
     }
 
     /// Returns the handles through which the HTTP API reads the status of the running balancers.
@@ -312,18 +335,16 @@ impl LoadBalancers {
         let mut addresses = Vec::new();
         for Running { setup, .. } in &self.running {
             let names = setup.description().listener_names;
-            for (name, (mut address, socket)) in names.into_iter().zip(setup.ports()) {
-                // Take only the port from the socket: for a configured `0.0.0.0`, the socket may
-                // be bound to `::`.
-                address.set_port(socket.local_addr().unwrap_or(address).port());
-                addresses.push((name.to_owned(), address));
-            }
+            addresses.extend(names.into_iter().map(str::to_owned).zip(setup.addresses()));
         }
         addresses
     }
 
     /// Stops all balancers, and waits until their requests are complete.
     pub async fn stop(mut self) {
+        if let Some(reporting) = self.reporting.take() {
+            reporting.stop().await;
+        }
         let mut releases = Vec::new();
         for running in std::mem::take(&mut self.running) {
             let stopping = running.balancer.stop();
@@ -365,6 +386,31 @@ impl Owner<'_> {
 }
 
 impl Running {
+    fn monitored(&self) -> Option<Monitored> {
+        let setup = &self.setup;
+        let datacenter = &setup.config.balancer().datacenter;
+        let is_own_datacenter = datacenter.is_empty() || *datacenter == setup.location.datacenter;
+        let service = match &setup.config {
+            BalancerConfig::Plain(plain) if plain.routes.is_empty() && plain.service != BY_HOST => {
+                plain.service.clone()
+            }
+            _ => String::new(),
+        };
+        Some(Monitored {
+            listeners: setup.addresses().collect(),
+            service,
+            address: setup.addresses().next()?,
+            datacenter: (!is_own_datacenter).then(|| datacenter.clone()),
+            reports_regularly: setup.is_separate || setup.description().has_route_table,
+            certificate_files: if setup.is_separate {
+                certificate_files(&setup.config)
+            } else {
+                Vec::new()
+            },
+            monitor: self.balancer.monitor(),
+        })
+    }
+
     /// Whether this balancer already runs with these settings, so that a reload can skip it.
     fn is_current(&self, config: &BalancerConfig, location: &Location) -> bool {
         self.setup.config == *config
@@ -393,6 +439,26 @@ impl Setup {
     fn ports(&self) -> impl Iterator<Item = (SocketAddr, &TcpListener)> {
         self.config.addresses().into_iter().zip(&self.sockets)
     }
+
+    /// The address of each listener, with the port that it really has.
+    fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        // Take only the port from the socket: for a configured `0.0.0.0`, the socket may be bound
+        // to `::`.
+        self.ports().map(|(address, socket)| {
+            SocketAddr::new(address.ip(), socket.local_addr().unwrap_or(address).port())
+        })
+    }
+}
+
+/// Reads the certificate files that a balancer reads again only when it is reloaded.
+pub fn certificate_files(config: &BalancerConfig) -> Vec<CertificateFile> {
+    let file = |used: expiry::UsedCertificate| CertificateFile {
+        path: used.file,
+        validity: Some(used.info.not_before_s..used.info.not_after_s),
+        error: None,
+        needs_signal: true,
+    };
+    expiry::of_balancer(config).into_iter().map(file).collect()
 }
 
 #[cfg(test)]
@@ -400,6 +466,7 @@ mod tests {
     use serde_json::json;
     use tribune_balancer::LoadBalancer;
     use tribune_front_door::RemoteAgent;
+    use tribune_reporting::Outcomes;
 
     use super::*;
 
@@ -411,7 +478,7 @@ mod tests {
             ..tribune_client::Config::default()
         };
         let client = tribune_client::Client::new(client_config).unwrap();
-        let api = Arc::new(RemoteAgent::new(client));
+        let api = Arc::new(RemoteAgent::new(client, Outcomes::default()));
         (LoadBalancers::new(api, Observers::default()), silent_agent)
     }
 
@@ -534,7 +601,7 @@ mod tests {
     #[tokio::test]
     async fn the_error_names_each_balancer_that_does_not_start() {
         let client = tribune_client::Client::new(tribune_client::Config::default()).unwrap();
-        let api: Arc<dyn AgentApi> = Arc::new(RemoteAgent::new(client));
+        let api: Arc<dyn AgentApi> = Arc::new(RemoteAgent::new(client, Outcomes::default()));
         // A balancer without a service sends no request, and one without a socket cannot start.
         let next = |listen: &str| {
             let settings = LoadBalancer {
@@ -547,6 +614,7 @@ mod tests {
                 ..settings
             });
             let setup = Setup {
+                is_separate: false,
                 config,
                 location: Location::default(),
                 sockets: Vec::new(),

@@ -19,9 +19,10 @@ use tribune_base::task::boxed;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::TlsListener;
 use tribune_front_door::instances::{self, Source};
-use tribune_front_door::{AgentApi, lifetime_until_expiry, start_proxy};
+use tribune_front_door::{AgentApi, UpdateFailures, lifetime_until_expiry, start_proxy};
 
 use super::observers::PlainObserver;
+use super::reporting::Monitor;
 
 /// A running load balancer of the simpler kind. It chooses the service for each request from its
 /// own settings alone, whereas the other kind (`FrontDoor`) can also take routes from the tags of
@@ -33,6 +34,7 @@ pub(super) struct Plain {
     /// The task that keeps the instances up to date. This field is declared after `proxy` so that
     /// it is dropped later: the last requests still need instances.
     follower: JoinSet<()>,
+    updates: UpdateFailures,
 }
 
 /// A load balancer's settings, together with the contents of its TLS files. This is all that is
@@ -41,6 +43,7 @@ pub(super) struct Ready {
     tls_contents: Vec<Vec<u8>>,
     rules: Rules,
     follower: JoinSet<()>,
+    updates: UpdateFailures,
 }
 
 impl Ready {
@@ -63,11 +66,18 @@ impl Ready {
             rules.set_instance_lifetimes(Arc::new(lifetime_until_expiry));
         }
         let mut follower = JoinSet::new();
-        follower.spawn(boxed(follow_all(settings.clone(), services, api)));
+        let updates = UpdateFailures::default();
+        follower.spawn(boxed(follow_all(
+            settings.clone(),
+            services,
+            api,
+            updates.clone(),
+        )));
         Ok(Ready {
             tls_contents,
             rules,
             follower,
+            updates,
         })
     }
 
@@ -77,6 +87,7 @@ impl Ready {
             tls_contents: self.tls_contents,
             proxy: start_proxy(self.rules, socket)?,
             follower: self.follower,
+            updates: self.updates,
         })
     }
 }
@@ -95,11 +106,19 @@ impl Plain {
     pub fn change(&mut self, ready: Ready) {
         self.tls_contents = ready.tls_contents;
         self.proxy.change(ready.rules);
+        self.updates = ready.updates;
         // `follower` holds the task that keeps the lists of service instances up to date. Detach
         // the old task instead of aborting it, because requests that started before this change of
         // settings still use its lists. It ends with the last of those requests.
         let mut old_follower = std::mem::replace(&mut self.follower, ready.follower);
         old_follower.detach_all();
+    }
+
+    pub fn monitor(&self) -> Monitor {
+        Monitor::Plain {
+            proxy: self.proxy.observer(),
+            updates: self.updates.clone(),
+        }
     }
 
     pub fn observer(&self) -> PlainObserver {
@@ -182,6 +201,7 @@ async fn follow_all(
     settings: LoadBalancer,
     mut services: mpsc::Receiver<Instances>,
     api: Arc<dyn AgentApi>,
+    updates: UpdateFailures,
 ) {
     let mut followers = JoinSet::new();
     while let Some(service) = services.recv().await {
@@ -189,10 +209,11 @@ async fn follow_all(
         while followers.try_join_next().is_some() {}
         let source = Source::of_service(service.service(), &settings);
         let api = api.clone();
+        let updates = updates.clone();
         followers.spawn(boxed(async move {
             tokio::select! {
                 () = service.unused() => {}
-                () = instances::follow(&source, &*api, &service) => {}
+                () = instances::follow(&source, &*api, &service, &updates) => {}
             }
         }));
     }

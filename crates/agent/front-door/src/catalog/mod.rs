@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
+use tribune_outcomes::Cause;
 use tribune_routes::settings::Settings;
 
 use self::feed::CatalogFeed;
 use self::mirror::Update;
 use crate::agent_api::{AgentApi, Denial};
+use crate::update_failures::{PERMISSION_DENIED, cause_of_request};
 
 /// The pause after a failure, before the whole catalog is read again.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
@@ -150,6 +152,14 @@ impl CatalogError {
         match self {
             CatalogError::Request(error) => error.status(),
             _ => None,
+        }
+    }
+
+    pub fn cause(&self) -> Cause {
+        match self {
+            CatalogError::Request(error) => cause_of_request(error),
+            CatalogError::SeesNothing => PERMISSION_DENIED,
+            CatalogError::Decode(_) | CatalogError::CutOff => Cause::Unknown,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Exposes the state of the running load balancers to the API and to the metrics.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -7,7 +8,10 @@ use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
-use tribune_routes::explain::{Question, QuestionError};
+use tribune_outcomes::{ActivityReport, Part};
+use tribune_reporting::Outcomes;
+use tribune_routes::explain::{Question, QuestionError, RouteRow};
+use tribune_routes::inquiry::{Answer, Inquiry};
 use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
 
 use crate::HttpError;
@@ -15,7 +19,10 @@ use crate::HttpError;
 /// One `Observer` for each load balancer that runs in this agent. The HTTP API and the metrics use
 /// them to read the balancers' services, routes and health. All clones share the same list.
 #[derive(Clone, Default)]
-pub struct Observers(Arc<ArcSwap<Vec<Box<dyn Observer>>>>);
+pub struct Observers {
+    running: Arc<ArcSwap<Vec<Box<dyn Observer>>>>,
+    outcomes: Outcomes,
+}
 
 /// Reads the state of one running load balancer. Only a front door (a balancer with a route table)
 /// has routes, so a plain balancer returns `None` from the methods about them.
@@ -49,12 +56,17 @@ impl std::fmt::Debug for Observers {
 impl Observers {
     /// Replaces the list of load balancers. API responses show the balancers in the given order.
     pub fn replace(&self, observers: Vec<Box<dyn Observer>>) {
-        self.0.store(Arc::new(observers));
+        self.running.store(Arc::new(observers));
+    }
+
+    /// The outcomes of this process, which include those of its balancers.
+    pub fn outcomes(&self) -> &Outcomes {
+        &self.outcomes
     }
 
     /// The services of all load balancers.
     pub fn status(&self) -> Vec<BalancedService> {
-        self.0
+        self.running
             .load_full()
             .iter()
             .flat_map(|observer| observer.status())
@@ -68,7 +80,7 @@ impl Observers {
     /// by the request's host name knows no services until it gets its first request, so `status`
     /// has no entry for it.
     pub fn listeners(&self) -> Vec<BalancedService> {
-        self.0
+        self.running
             .load_full()
             .iter()
             .flat_map(|observer| observer.listeners())
@@ -77,25 +89,49 @@ impl Observers {
 
     /// Returns the routes that match `query`, for each load balancer that has a route table.
     pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
-        self.0
-            .load_full()
-            .iter()
-            .filter_map(|observer| observer.routes(query))
-            .collect()
+        let running = self.running.load_full();
+        let reports = running.iter().filter_map(|observer| observer.routes(query));
+        let mut reports: Vec<_> = reports.collect();
+        self.add_traffic(reports.iter_mut().flat_map(|report| &mut report.routes));
+        reports
     }
 
-    /// Returns the routes of each load balancer that has a route table. The parameters `search`,
-    /// `offset` and `limit` select which routes are included.
+    /// Adds what has recently happened to the requests of each route.
+    fn add_traffic<'a>(&self, routes: impl Iterator<Item = &'a mut RouteRow>) {
+        let mut by_name = BTreeMap::<String, Vec<ActivityReport>>::new();
+        for report in self.outcomes.activities() {
+            if report.activity.part == Part::Route {
+                let name = report.activity.name.clone();
+                by_name.entry(name).or_default().push(report);
+            }
+        }
+        for route in routes {
+            let of_name = by_name.get(&route.name).into_iter().flatten();
+            let own = of_name.filter(|report| is_for_service(route, &report.activity.service));
+            route.traffic = own.cloned().collect();
+        }
+    }
+
+    /// Answers an inquiry that has come from another process.
+    pub fn answer(&self, inquiry: &Inquiry) -> Answer {
+        let mut answer = Answer::default();
+        match inquiry {
+            Inquiry::Routes(query) => answer.routes = self.tables(query),
+            Inquiry::Url(question) => match self.explanations(question) {
+                Ok(reports) => answer.urls = reports,
+                Err(error) => answer = Answer::of_error("", error.to_string()),
+            },
+        }
+        answer
+    }
+
+    /// Returns the routes of each load balancer that has a route table. The parameters
+    /// select which routes are included.
     ///
     /// # Errors
     /// 400 if `offset` or `limit` is not a valid number.
     pub fn routes(&self, params: &Params) -> Result<Vec<RoutesReport>, HttpError> {
-        let query = RoutesQuery {
-            search: params.get("search").to_owned(),
-            offset: number_param(params, "offset")?.unwrap_or(0),
-            limit: number_param(params, "limit")?,
-        };
-        Ok(self.tables(&query))
+        Ok(self.tables(&parse_routes_query(params)?))
     }
 
     /// Explains how each load balancer with a route table would route the HTTP request that the
@@ -105,11 +141,15 @@ impl Observers {
     /// # Errors
     /// 400 if the parameters are invalid, or if none of these balancers would receive the request.
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
-        let question = parse_question(params)?;
+        let reports = self.explanations(&parse_question(params)?);
+        reports.map_err(|error| HttpError::bad(error.to_string()))
+    }
+
+    fn explanations(&self, question: &Question) -> Result<Vec<UrlReport>, QuestionError> {
         let mut reports = Vec::new();
         let mut last_error: Option<QuestionError> = None;
-        for observer in self.0.load_full().iter() {
-            match observer.explain(&question) {
+        for observer in self.running.load_full().iter() {
+            match observer.explain(question) {
                 Some(Ok(report)) => reports.push(report),
                 Some(Err(error)) => last_error = Some(error),
                 None => {}
@@ -118,10 +158,12 @@ impl Observers {
         if reports.is_empty()
             && let Some(error) = last_error
         {
-            return Err(HttpError::bad(error.to_string()));
+            return Err(error);
         }
 
-        prefer_port_of_url(&mut reports, &question);
+        prefer_port_of_url(&mut reports, question);
+        let explanations = reports.iter_mut().map(|report| &mut report.explanation);
+        self.add_traffic(explanations.filter_map(|explanation| explanation.route.as_mut()));
         Ok(reports)
     }
 
@@ -133,7 +175,7 @@ impl Observers {
     }
 
     fn add_gauges(&self, gauges: &mut Vec<ComputedGauge>) {
-        let running = self.0.load_full();
+        let running = self.running.load_full();
         for (address, health) in running.iter().filter_map(|observer| observer.health()) {
             let labels = [("balancer", address.to_string())];
             push_gauges(gauges, &labels, &health_values(health));
@@ -150,6 +192,17 @@ impl Observers {
             }
         }
     }
+}
+
+/// Returns true if `route` may have counted requests for `service`, whose name may end with a
+/// datacenter. Routes of different services can have the same name.
+fn is_for_service(route: &RouteRow, service: &str) -> bool {
+    let is_same = |own: &str| {
+        let rest = service.strip_prefix(own);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    // A route that names no service takes it from the host of each request, or needs none.
+    route.services().next().is_none() || route.services().any(is_same)
 }
 
 /// Keeps only the reports of the load balancers that listen on the port of the question's URL. If
@@ -182,6 +235,21 @@ fn push_gauges(
     }
 }
 
+/// Parses the query parameters that select routes.
+///
+/// # Errors
+/// 400 if `offset` or `limit` is not a valid number.
+pub fn parse_routes_query(params: &Params) -> Result<RoutesQuery, HttpError> {
+    let given = |name| params.find(name).filter(|text| !text.is_empty());
+    Ok(RoutesQuery {
+        search: params.get("search").to_owned(),
+        service: given("service").map(str::to_owned),
+        origin: given("origin").map(str::to_owned),
+        offset: number_param(params, "offset")?.unwrap_or(0),
+        limit: number_param(params, "limit")?,
+    })
+}
+
 fn number_param(params: &Params, name: &str) -> Result<Option<usize>, HttpError> {
     params
         .find(name)
@@ -199,7 +267,10 @@ fn parse_header(text: &str) -> Result<(String, String), HttpError> {
 
 /// Parses the query parameters that describe a hypothetical HTTP request. The caller wants to know
 /// how a load balancer would route that request.
-fn parse_question(params: &Params) -> Result<Question, HttpError> {
+///
+/// # Errors
+/// 400 if the URL is missing, or a header or the client is not valid.
+pub fn parse_question(params: &Params) -> Result<Question, HttpError> {
     let given = |name| params.find(name).filter(|text| !text.is_empty());
     let client = given("client").map(str::parse).transpose();
     Ok(Question {

@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod parts;
 pub mod relays;
 pub mod reports;
+pub mod separate_balancers;
 mod summaries;
 pub mod xds;
 

@@ -16,6 +16,7 @@ use tribune_telemetry::Telemetry;
 
 use super::balancers::Observers;
 use super::lifecycle::{Lifecycle, LongWork};
+use super::separate_balancers::SeparateBalancers;
 use super::xds::XdsClients;
 
 /// The arguments of [`Api::new`](super::Api::new).
@@ -89,6 +90,7 @@ pub struct Monitoring {
     /// What has recently happened to the agent's requests and jobs.
     pub outcomes: Outcomes,
     pub load_balancers: Observers,
+    pub separate_balancers: SeparateBalancers,
     pub xds: XdsClients,
     /// The gRPC addresses on which the agent listens. The cell is unset while the agent starts.
     pub grpc_addresses: Arc<std::sync::OnceLock<Vec<ListenAddress>>>,
@@ -103,8 +105,9 @@ impl Monitoring {
         Monitoring {
             log,
             telemetry: telemetry.into(),
-            outcomes: Outcomes::default(),
+            outcomes: load_balancers.outcomes().clone(),
             load_balancers,
+            separate_balancers: SeparateBalancers::default(),
             xds,
             grpc_addresses: Arc::default(),
         }

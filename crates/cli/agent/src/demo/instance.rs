@@ -14,17 +14,18 @@ use tribune_http_server::{Reply, pages};
 
 use super::sample::{CANARY, Health, SAMPLES, Sample};
 
-/// All instances, and the port of the load balancer in front of `web`.
+/// All instances, and the ports of the load balancer in front of `web` and of the front door.
 pub(super) struct Fleet {
     pub(super) instances: Vec<Instance>,
     pub(super) balancer_port: u16,
+    pub(super) front_door_port: u16,
     /// Keeps a second demo from choosing the same ports.
     _ports: PortBlock,
 }
 
 impl Fleet {
     /// Opens a listener for each instance of the demo's example services. Also reserves free ports
-    /// for the sidecars and the load balancer, which the agent opens later.
+    /// for the sidecars and the load balancers, which the agent opens later.
     pub(super) fn open() -> io::Result<Fleet> {
         let mut ports = PortBlock::claim()?;
         let instances = SAMPLES
@@ -35,6 +36,7 @@ impl Fleet {
         Ok(Fleet {
             instances,
             balancer_port,
+            front_door_port: ports.take()?,
             _ports: ports,
         })
     }

@@ -6,6 +6,7 @@
 //! has started.
 
 mod content;
+mod front_door;
 mod instance;
 mod mesh;
 mod sample;
@@ -34,8 +35,8 @@ pub const COMMAND: Command = Command {
     help: "
 Runs an in-memory agent with a few small web servers that call each other
 through the mesh. One of them is a canary, and another fails now and then. The
-demo also sets up intentions, a load balancer, a prepared query, and keys with
-a history.
+demo also sets up intentions, a load balancer, a front door, a prepared query,
+and keys with a history.
 
 The demo prints the address of the web UI and some commands to try. Everything
 stops when you interrupt it. It accepts the same flags as the agent, but logs
@@ -93,6 +94,7 @@ fn agent_flags(fleet: &Fleet, files: Option<&Path>) -> Vec<String> {
         "-log-level=error".to_owned(),
         "-hcl=connect { run_sidecars = true }".to_owned(),
         format!("-hcl=load_balancer {{ service = \"web\" {listen} allow_on_server = true }}"),
+        format!("-hcl={}", front_door::settings(fleet.front_door_port)),
     ];
     if let Some(folder) = files.and_then(Path::to_str) {
         let prefix = json!(content::KEY_PREFIX);
@@ -150,7 +152,10 @@ async fn serve(
         if ready.await.is_ok() {
             content::write(&client, fleet).await?;
             console.print(welcome);
-            mesh::call_forever(&client, fleet).await;
+            tokio::join!(
+                mesh::call_forever(&client, fleet),
+                front_door::visit_forever(fleet.front_door_port)
+            );
         }
         Ok(())
     };

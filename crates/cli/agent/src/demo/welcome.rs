@@ -74,7 +74,7 @@ Ctrl-C stops everything. To see the log, start the demo with -log-level=info.
     )
 }
 
-/// Lists the ways to reach the demo, one per line: its web UI, HTTP API, DNS and canary.
+/// Lists the ways to reach the demo, one per line: its web UI, HTTP API, DNS, routes and canary.
 fn address_lines(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     let mut text = String::new();
     if !http.starts_with("unix://") {
@@ -97,6 +97,10 @@ fn address_lines(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
             "Query:    dig @{address} -p {port} {QUERY_NAME}.query.{domain} SRV\n"
         ));
     }
+    let front_door_port = fleet.front_door_port;
+    text.push_str(&format!(
+        "Routes:   curl http://127.0.0.1:{front_door_port}/api\n"
+    ));
     if let Some(api) = fleet
         .upstreams()
         .find(|upstream| upstream.destination == "api")

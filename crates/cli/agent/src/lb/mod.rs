@@ -4,8 +4,12 @@
 //! The command starts its balancers, and then waits for signals. It applies the configuration again
 //! on SIGHUP, and also when it learns the agent's node or datacenter only after the start.
 
+mod front_doors;
+mod probe;
+mod reports;
 pub mod routes;
 mod settings;
+mod traffic;
 pub mod why_url;
 
 use std::sync::Arc;
@@ -16,7 +20,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_agent::load_balancers::{
-    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Location, Owner, listen, status,
+    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Location, Owner, certificate_files,
+    listen, status,
 };
 use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
@@ -30,7 +35,9 @@ use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
 use tribune_client::Client;
 use tribune_config::runtime::BalancerConfig;
-use tribune_front_door::{CertificateFile, Cluster, FileReporter, RemoteAgent};
+use tribune_front_door::{AgentApi, FileReporter, RemoteAgent};
+
+use self::reports::Reports;
 
 /// How long the command waits at its start for an earlier process to release a port.
 const PORT_WAIT_AT_START: Duration = ENDING_TIME_MAX;
@@ -71,6 +78,7 @@ const DATACENTER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The running balancers of the command, with their configurations.
 struct Balancing {
     client: Client,
+    agent: Arc<dyn AgentApi>,
     configs: Vec<BalancerConfig>,
     /// The node and the datacenter of the agent, as far as they are known yet.
     location: Location,
@@ -78,9 +86,10 @@ struct Balancing {
     /// The task that logs a warning before a certificate expires. The files are reloaded only on
     /// SIGHUP, so the operator has to act.
     expiry_warnings: JoinSet<()>,
-    /// These report the expiry dates of the load balancers' TLS certificates to the cluster, so
-    /// that `tribune status` can show them.
+    /// These write the expiry dates of the load balancers' TLS certificates to keys, for servers
+    /// that refuse reports of outcomes.
     reporters: Vec<FileReporter>,
+    reports: Option<Reports>,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -195,17 +204,25 @@ impl Balancing {
         configs: Vec<BalancerConfig>,
         observers: status::Observers,
     ) -> Result<Balancing, Failure> {
-        let agent = Arc::new(RemoteAgent::new(client.clone()));
+        let agent = Arc::new(RemoteAgent::new(
+            client.clone(),
+            observers.outcomes().clone(),
+        ));
         let mut balancing = Balancing {
             client,
+            agent: agent.clone(),
             configs: configs.clone(),
             location: Location::default(),
-            running: LoadBalancers::new(agent, observers),
+            running: LoadBalancers::new(agent, observers.clone()),
             expiry_warnings: JoinSet::new(),
             reporters: Vec::new(),
+            reports: None,
         };
         balancing.location = balancing.read_location().await;
         balancing.apply(configs, PORT_WAIT_AT_START).await?;
+        if let Some((_, address)) = balancing.running.addresses().first() {
+            balancing.reports = Some(Reports::start(&balancing.client, &observers, *address));
+        }
         Ok(balancing)
     }
 
@@ -239,23 +256,22 @@ impl Balancing {
     /// Starts reporting the expiry of a balancer's certificate files. Returns `None` if the
     /// balancer has no such files.
     fn start_reporter(&self, config: &BalancerConfig) -> Option<FileReporter> {
-        let file = |used: expiry::UsedCertificate| CertificateFile {
-            path: used.file,
-            validity: Some(used.info.not_before_s..used.info.not_after_s),
-            error: None,
-            needs_signal: true,
-        };
-        let files: Vec<_> = expiry::of_balancer(config).into_iter().map(file).collect();
+        let files = certificate_files(config);
         if files.is_empty() {
             return None;
         }
-        let cluster = Cluster::of_client(self.client.clone());
+        let cluster = self.agent.cluster();
         let owner = format!("the balancer at {}", config.balancer().listen);
         Some(FileReporter::start(cluster, owner, move || files.clone()))
     }
 
     async fn stop(self) {
-        self.running.stop().await;
+        let last_report = async {
+            if let Some(reports) = self.reports {
+                reports.stop().await;
+            }
+        };
+        tokio::join!(self.running.stop(), last_report);
         for reporter in self.reporters {
             reporter.stop().await;
         }
@@ -299,11 +315,12 @@ impl Balancing {
 
     /// Returns true if the name of the agent's datacenter is still unknown, and a load balancer
     /// needs it. Balancers that take routes from service tags need it, because those tags can refer
-    /// to the name.
+    /// to the name. A balancer with the setting `datacenter` needs it to tell whether its services
+    /// are those of its own cluster.
     fn lacks_datacenter(&self) -> bool {
         let uses_datacenter = |config: &BalancerConfig| {
             matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)
-                && config.balancer().datacenter.is_empty()
+                || !config.balancer().datacenter.is_empty()
         };
         self.location.datacenter.is_empty() && self.configs.iter().any(uses_datacenter)
     }

@@ -1,14 +1,20 @@
-//! `why url`: explains what a load balancer would do with a request, without sending one.
+//! `why url`: explains what a load balancer would do with a request, next to what has recently
+//! happened to real requests of the same route. With `-try`, it also sends a probe.
 
 use std::time::{Duration, Instant};
 
+use serde::Serialize;
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_client::raw::Call;
+use tribune_outcomes::ActivityReport;
 use tribune_routes::explain::Outcome;
+use tribune_routes::inquiry::ALL_URL_PATH;
 use tribune_routes::report::{URL_PATH, UrlReport};
 
-use super::routes::{STATUS_FLAG, certificate, fetch_reports};
+use super::front_doors::{FrontDoors, NODE_FLAG, Request, STATUS_FLAG, site_text};
+use super::probe::{Probe, ProbeStep};
+use super::routes::certificate;
+use super::traffic;
 
 pub const COMMAND: Command = Command {
     name: "why url",
@@ -18,18 +24,26 @@ pub const COMMAND: Command = Command {
 Shows what a load balancer would do with a request, without sending one. The
 output has the matching route and where it is declared, each step that the
 request goes through, and the instances. It also explains why the host's other
-routes do not apply.
+routes do not apply, and shows what happened to the route's real requests in
+the last minute.
 
     $ {program} why url https://shop.example.org/cart
     $ {program} why url -method=POST -client=10.0.0.7 http://example.org/admin
 
-If the load balancer runs as a separate `{program} lb` process, pass its
+With -try, the command also sends a HEAD request from this machine to the real
+listener, and shows the step at which it fails. For tcp:// and tls://, it only
+connects. -client and -method do not apply to this probe.
+
+    $ {program} why url -try https://shop.example.org/cart
+
+If the agent has no routes, the command asks every front door in the
+datacenter. To ask a separate `{program} lb` process without an agent, pass its
 -status-listen address as -status-addr:
 
     $ {program} why url -status-addr=127.0.0.1:9090 tcp://example.org:5432
 
-The command exits with 1 if the request would be refused, or if there is no
-valid certificate, route or instance for it.
+The command exits with 1 if the request would be refused, if there is no valid
+certificate, route or instance for it, or if real requests or the probe fail.
 ",
     flags: &[
         Flag::text("client", "The IP address of the client."),
@@ -44,7 +58,17 @@ valid certificate, route or instance for it.
              the URL.",
         ),
         Flag::text("method", "The method of the request; GET by default."),
+        NODE_FLAG,
         STATUS_FLAG,
+        Flag::bool(
+            "try",
+            "Send a HEAD request through the real listener, and show each step.",
+        ),
+        Flag::text(
+            "try-ca-file",
+            "A PEM file with the CA that -try trusts for the listener's certificate; by default the \
+             system's.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -55,32 +79,74 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::with_usage("A single URL must be specified"));
     };
     let as_json = wants_json(flags)?;
-    let mut call = Call::new("GET", URL_PATH, "").with("url", url);
+    let mut params = vec![("url", url.as_str())];
     for name in ["client", "header", "listener", "method"] {
-        for value in flags.list(name) {
-            call = call.with(name, value);
-        }
+        params.extend(flags.list(name).iter().map(|value| (name, value.as_str())));
     }
+    let request = Request {
+        own_path: URL_PATH,
+        all_path: ALL_URL_PATH,
+        params,
+        failure: "Error explaining the URL",
+    };
+    let new_probe = || Probe::new(url, flags.list("header"), flags.given("try-ca-file"));
+    let probe = flags.bool("try").then(new_probe).transpose()?;
+    let front_doors = FrontDoors::of(console, flags)?;
     // The load balancer may still be loading the instances of the service behind the URL. It then
     // marks its explanation with `is_pending`, and this loop asks again.
     let deadline = Instant::now() + PENDING_TIME_MAX;
     let reports = loop {
-        let reports: Vec<UrlReport> =
-            fetch_reports(console, flags, &call, "Error explaining the URL")?;
+        let reports: Vec<UrlReport> = front_doors.ask(console, &request)?;
         let is_pending = reports.iter().any(|report| report.is_pending);
         if !is_pending || Instant::now() >= deadline {
             break reports;
         }
         std::thread::sleep(PENDING_PAUSE);
     };
-    show(console, as_json, &reports, |reports| {
-        reports.iter().map(text).collect::<Vec<_>>().join("\n")
+    let mut results = Vec::new();
+    for report in reports {
+        let machine = front_doors.machine(&report.site);
+        let steps = probe.as_ref().map(|probe| probe.send(&report, &machine));
+        results.push(UrlResult {
+            report,
+            probe: steps.unwrap_or_default(),
+        });
+    }
+    show(console, as_json, &results, |results| {
+        results.iter().map(text).collect::<Vec<_>>().join("\n")
     });
-    if reports.iter().any(is_served) {
+    if works(&results) {
         Ok(())
     } else {
         Err(Failure::code(1))
     }
+}
+
+/// One front door's explanation, with the steps of the probe that was sent to it.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct UrlResult {
+    #[serde(flatten)]
+    report: UrlReport,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    probe: Vec<ProbeStep>,
+}
+
+impl UrlResult {
+    fn failed_step(&self) -> Option<&ProbeStep> {
+        self.probe.iter().find(|step| step.is_failed)
+    }
+
+    fn is_seen_to_fail(&self) -> bool {
+        let mut traffic = self.report.traffic().iter();
+        self.failed_step().is_some() || traffic.any(ActivityReport::is_failing)
+    }
+}
+
+/// True if some front door should serve the request, and none that should is seen to fail.
+fn works(results: &[UrlResult]) -> bool {
+    let serving = || results.iter().filter(|result| is_served(&result.report));
+    serving().next().is_some() && !serving().any(UrlResult::is_seen_to_fail)
 }
 
 /// True if the request would reach an instance, or get a redirect or a fixed response.
@@ -95,8 +161,31 @@ fn is_served(report: &UrlReport) -> bool {
     }
 }
 
-/// Says in one line what would happen to the request.
-fn result_text(report: &UrlReport) -> String {
+/// Says in one line what would happen to the request, unless the observations say otherwise.
+fn result_text(result: &UrlResult) -> String {
+    let expected = expected_text(&result.report);
+    if !is_served(&result.report) {
+        return expected;
+    }
+    if let Some(ProbeStep { step, .. }) = result.failed_step() {
+        let step = step.name();
+        return format!("the probe fails at the step \"{step}\" (expected: {expected})");
+    }
+    let traffic = result.report.traffic();
+    let has_only_failures = |counted: &ActivityReport| {
+        counted.minute.failures > 0 && counted.minute.failures == counted.minute.attempts
+    };
+    if traffic.iter().any(ActivityReport::is_failing) {
+        format!("real requests are failing (expected: {expected})")
+    } else if result.probe.is_empty() && traffic.iter().any(has_only_failures) {
+        format!("the last real requests have failed (expected: {expected})")
+    } else {
+        expected
+    }
+}
+
+/// Says in one line what would happen to the request, by the routes and the known instances.
+fn expected_text(report: &UrlReport) -> String {
     if !report.obstacle.is_empty() {
         return report.obstacle.clone();
     }
@@ -115,15 +204,25 @@ fn result_text(report: &UrlReport) -> String {
 }
 
 /// Formats a report as lines, each with a label and a value.
-fn text(report: &UrlReport) -> String {
+fn text(result: &UrlResult) -> String {
+    let report = &result.report;
     let explanation = &report.explanation;
-    let mut rows = vec![
-        ("Result", result_text(report)),
-        (
-            "Listener",
-            format!("{} at {}", explanation.listener, report.listen),
-        ),
-    ];
+    let mut rows = vec![("Result", result_text(result))];
+    for counted in report.traffic() {
+        rows.push(("Last minute", traffic::describe(counted)));
+    }
+    for ProbeStep {
+        step,
+        is_failed,
+        detail,
+    } in &result.probe
+    {
+        let verdict = if *is_failed { "failed" } else { "ok" };
+        rows.push(("Probe", format!("{} {verdict}: {detail}", step.name())));
+    }
+    rows.extend(site_text(&report.site).map(|site| ("Node", site)));
+    let listener = format!("{} at {}", explanation.listener, report.listen);
+    rows.push(("Listener", listener));
     for problem in &report.problems {
         rows.push(("Problem", problem.clone()));
     }
@@ -175,6 +274,27 @@ mod tests {
 
     use super::*;
 
+    fn text_of(report: &UrlReport) -> String {
+        text(&UrlResult {
+            report: report.clone(),
+            probe: Vec::new(),
+        })
+    }
+
+    #[test]
+    fn failing_requests_overrule_the_expected_result() {
+        let mut result = UrlResult::default();
+        let explanation = &mut result.report.explanation;
+        explanation.outcome = Outcome::Forward;
+        let route = explanation.route.get_or_insert_default();
+        route.traffic.push(ActivityReport {
+            failing: Some(Default::default()),
+            ..ActivityReport::default()
+        });
+        assert!(text(&result).contains("real requests are failing"));
+        assert!(!works(&[result]));
+    }
+
     #[test]
     fn an_obstacle_comes_before_the_result_of_the_route() {
         let mut report = UrlReport {
@@ -182,7 +302,7 @@ mod tests {
             ..UrlReport::default()
         };
         report.explanation.outcome = Outcome::Redirect;
-        assert!(!is_served(&report) && text(&report).contains("no certificate"));
+        assert!(!is_served(&report) && text_of(&report).contains("no certificate"));
     }
 
     #[test]
@@ -211,7 +331,7 @@ mod tests {
             };
             report.explanation.outcome = Outcome::Forward;
             report.explanation.summary = "forward to web".to_owned();
-            let shown = text(&report);
+            let shown = text_of(&report);
             assert!(
                 shown.contains(result) && shown.matches("Unused").count() == unused,
                 "{shown}"

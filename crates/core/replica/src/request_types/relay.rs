@@ -8,6 +8,7 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_state::acl::{Access, Need, Resource};
 use tribune_state::ids::ServiceId;
+use tribune_state::level::{LEVEL_OUTCOMES, LEVEL_RELAY, Level};
 use tribune_state::{NodeName, ServiceName};
 
 /// One step in relaying a request through the leader to the agent of another node.
@@ -59,6 +60,9 @@ pub enum NodeWork {
     Runs,
     /// Returns the state of the agent's load balancers.
     LoadBalancers,
+    /// Asks the node's front doors about their routes. The inquiry is in JSON. Send this only to an
+    /// agent that has reported a front door, because an older one cannot decode it.
+    FrontDoors(String),
 }
 
 /// An HTTP status with its body.
@@ -74,6 +78,17 @@ pub struct RelayedAnswer {
 pub const RELAYED_BYTES_MAX: usize = 1024 * 1024;
 
 impl Relay {
+    /// Returns the level from which every server can decode this message.
+    pub(super) fn level(&self) -> Level {
+        match self {
+            Relay::Ask(RelayedRequest {
+                work: NodeWork::FrontDoors(_),
+                ..
+            }) => LEVEL_OUTCOMES,
+            _ => LEVEL_RELAY,
+        }
+    }
+
     pub(super) fn need(&self) -> Need<'_> {
         match self {
             Relay::Ask(request) => request.need(),
@@ -92,7 +107,9 @@ impl RelayedRequest {
             Access::Read
         };
         match (&self.work, &self.instance) {
-            (NodeWork::LoadBalancers, _) => Resource::Agent.read(&self.node),
+            (NodeWork::LoadBalancers | NodeWork::FrontDoors(_), _) => {
+                Resource::Agent.read(&self.node)
+            }
             (_, Some((service, _))) => Resource::Service.need(access, service),
             (_, None) => Resource::Node.need(access, &self.node),
         }
@@ -101,6 +118,9 @@ impl RelayedRequest {
 
 impl NodeWork {
     pub fn is_write(&self) -> bool {
-        !matches!(self, NodeWork::Runs | NodeWork::LoadBalancers)
+        !matches!(
+            self,
+            NodeWork::Runs | NodeWork::LoadBalancers | NodeWork::FrontDoors(_)
+        )
     }
 }

@@ -111,7 +111,8 @@ impl Signal {
             | Signal::Members { .. }
             | Signal::TransferLeadership { .. } => LEVEL_FIRST,
             Signal::ReportUsage(_) | Signal::Usage(_) => LEVEL_ACL,
-            Signal::Relay(_) | Signal::Election => LEVEL_RELAY,
+            Signal::Relay(relay) => relay.level(),
+            Signal::Election => LEVEL_RELAY,
             Signal::Report(_) | Signal::Reports { .. } => LEVEL_HISTORY,
             Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => LEVEL_SAFETY,
             Signal::ReportTraffic(..) | Signal::Traffic => LEVEL_MESH,

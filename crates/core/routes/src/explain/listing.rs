@@ -2,7 +2,9 @@
 //! other programs and other versions of Tribune can display them.
 
 use serde::{Deserialize, Serialize};
+use tribune_api::balancing::BalancedService;
 use tribune_ordering::Order as _;
+use tribune_outcomes::ActivityReport;
 
 use super::LeftOutInstances;
 use crate::model::{Action, Effect, Origin, Route, Split, Step, Warning};
@@ -25,6 +27,8 @@ pub struct RouteRow {
     pub service: String,
     /// The setting, Fabio tag or Traefik router that declares the route.
     pub origin: String,
+    /// The short name of the route in access logs and in reports of outcomes.
+    pub name: String,
     pub protocol: String,
     /// The listeners that the route is restricted to. Empty if it applies to all listeners.
     pub listeners: Vec<String>,
@@ -39,7 +43,15 @@ pub struct RouteRow {
     /// example, an option that should restrict access may be invalid. An HTTP route then answers
     /// 503.
     pub closed: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub closed_reason: String,
     pub needs_client_certificate: bool,
+    /// What has happened to the route's requests in the last minute, for each of its services.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub traffic: Vec<ActivityReport>,
+    /// The instances of each backend. They are listed only if this route alone was asked for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<BalancedService>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -89,6 +101,13 @@ pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
 }
 
 impl RouteRow {
+    /// Returns the service that declares the route, and those that get its requests.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let backends = self.backends.iter().map(|backend| backend.service.as_str());
+        let all = backends.chain([self.service.as_str()]);
+        all.filter(|service| !service.is_empty())
+    }
+
     pub(super) fn of(route: &Route) -> RouteRow {
         let source = match route.origin {
             Origin::Settings { .. } | Origin::Fallback => "settings",
@@ -120,6 +139,13 @@ impl RouteRow {
             action: route.action.to_string(),
             backends: splits.iter().map(backend).collect(),
             closed: route.is_closed(),
+            closed_reason: match &route.action {
+                Action::Closed(problem) => problem.to_string(),
+                _ => String::new(),
+            },
+            name: route.origin.route_name(),
+            traffic: Vec::new(),
+            instances: Vec::new(),
             needs_client_certificate: route.tls.needs_client_certificate,
         }
     }

@@ -2,12 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::url::Url;
 
 use crate::model::{Request, Transport};
 use crate::settings::{Listener, Settings};
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct Question {
     /// The URL to explain. Its scheme is `http` or `https` for a request, and `tcp` or `tls` for a
     /// whole connection. Without a scheme, `https` is assumed if the balancer serves HTTPS.

@@ -159,6 +159,16 @@ impl Route {
 }
 
 impl Origin {
+    /// The short name of the route in access logs, spans and reports of outcomes.
+    pub fn route_name(&self) -> String {
+        match self {
+            Origin::Settings { position } => format!("routes[{position}]"),
+            Origin::Fabio { prefix, .. } => prefix.clone(),
+            Origin::Traefik { router, .. } => router.clone(),
+            Origin::Fallback => "service".to_owned(),
+        }
+    }
+
     /// The service whose tags declare the route.
     pub fn service(&self) -> Option<&str> {
         match self {

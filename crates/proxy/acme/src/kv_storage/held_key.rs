@@ -105,6 +105,12 @@ impl HeldKey {
         }
     }
 
+    /// Like `set`, for a key that holds problems. It is written only while the servers need it.
+    pub fn set_report(&self, report: impl FnOnce() -> Option<Vec<u8>>) {
+        let is_needed = (self.cluster.needs_report_keys)();
+        self.set(if is_needed { report() } else { None });
+    }
+
     pub fn status(&self) -> watch::Receiver<KeyStatus> {
         self.status.subscribe()
     }

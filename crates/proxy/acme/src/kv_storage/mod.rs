@@ -41,12 +41,26 @@ pub struct ClusterRequest {
     pub body: Bytes,
 }
 
+impl ClusterRequest {
+    /// Sends the request with `client`. Any HTTP status is returned as `Ok`.
+    ///
+    /// # Errors
+    /// If no response arrives.
+    pub async fn send_with(self, client: Client) -> Result<Fetched, Error> {
+        send_with_client(client, self).await
+    }
+}
+
 /// A function that sends a request to the agent, and returns its response.
 type SendRequest = dyn Fn(ClusterRequest) -> Task<Result<Fetched, Error>> + Send + Sync;
 
 /// A connection to the cluster's KV store.
 #[derive(Clone)]
-pub struct Cluster(Arc<SendRequest>);
+pub struct Cluster {
+    send: Arc<SendRequest>,
+    /// Says whether problems must be written to keys, for `tribune status` to show them.
+    needs_report_keys: Arc<dyn Fn() -> bool + Send + Sync>,
+}
 
 impl Cluster {
     /// Creates a connection to the cluster from a function that sends requests. `send` must add the
@@ -55,7 +69,23 @@ impl Cluster {
     where
         F: Future<Output = Result<Fetched, Error>> + Send + 'static,
     {
-        Cluster(Arc::new(move |request| boxed(send(request))))
+        Cluster {
+            send: Arc::new(move |request| boxed(send(request))),
+            needs_report_keys: Arc::new(|| true),
+        }
+    }
+
+    /// Writes problems to keys only while `is_needed` returns true. This is for a balancer whose
+    /// reports of outcomes contain the same problems, unless older servers refuse them.
+    #[must_use]
+    pub fn with_report_keys_if(
+        self,
+        is_needed: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Cluster {
+        Cluster {
+            needs_report_keys: Arc::new(is_needed),
+            ..self
+        }
     }
 
     pub fn of_client(client: Client) -> Cluster {
@@ -64,8 +94,7 @@ impl Cluster {
 
     /// Sends a request. `wait` is how long the agent may block it, or zero for an ordinary request.
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
-        let Cluster(send_request) = self;
-        match timeout(wait + ANSWER_TIME_MAX, send_request(request)).await {
+        match timeout(wait + ANSWER_TIME_MAX, (self.send)(request)).await {
             Ok(Ok(answer)) if is_token_unknown(&answer) => Err(AcmeError::Denied(
                 "to be replaced, since the servers do not know it".into(),
             )),

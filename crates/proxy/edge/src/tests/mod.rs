@@ -11,6 +11,7 @@ mod pki;
 mod protocols;
 mod steps;
 mod tags;
+mod traffic;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

@@ -1,6 +1,7 @@
 //! A front door follows the tags of the catalog, in an agent and as `tribune lb`.
 
 mod load_balancer;
+mod outcomes;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};

@@ -1,0 +1,253 @@
+//! The task that records the outcomes of a process's load balancers: their requests, their ports,
+//! their updates from the catalog, and their certificates. See ADR 44.
+//!
+//! A front door and `tribune lb` also describe themselves in every report, so that their silence is
+//! noticed. A plain balancer in an agent does not, because every agent of a cluster may have one.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tribune_api::time::GoTime;
+use tribune_base::clock::now_s;
+use tribune_base::task::boxed;
+use tribune_front_door::{CertificateFile, RouteTraffic, UpdateFailures};
+use tribune_ordering::Order as _;
+use tribune_outcomes::SAMPLE_INTERVAL;
+use tribune_outcomes::balancer::{
+    BALANCERS_BYTES_MAX, BalancerState, CertificateTrouble, TROUBLES_MAX,
+};
+use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Port, PortTest, Tracker};
+
+use super::route_trackers::{RouteKey, RouteTrackers};
+
+/// A balancer cannot follow the catalog just after its start, or during an election. Its state
+/// mentions that only once it has lasted this long.
+const PROBLEM_TIME_MIN: Duration = Duration::from_secs(5);
+
+/// The handle of the task. Dropping it ends the task, and the process stops reporting its
+/// balancers.
+pub(super) struct Reporting {
+    balancers: watch::Sender<Vec<Monitored>>,
+    task: JoinSet<()>,
+}
+
+/// One running balancer.
+pub(super) struct Monitored {
+    /// The address of the first listener, which names the balancer.
+    pub address: SocketAddr,
+    pub listeners: Vec<SocketAddr>,
+    /// The only service of the balancer, or empty if it has several.
+    pub service: String,
+    /// The datacenter of the services, if it may not be the balancer's own.
+    pub datacenter: Option<String>,
+    pub reports_regularly: bool,
+    /// The certificate files that are read only at a reload, unless the agent reports them itself.
+    pub certificate_files: Vec<CertificateFile>,
+    pub monitor: Monitor,
+}
+
+/// Reads the outcomes of either kind of balancer.
+pub(super) enum Monitor {
+    Plain {
+        proxy: tribune_balancer::proxy::Observer,
+        updates: UpdateFailures,
+    },
+    FrontDoor(tribune_front_door::Observer),
+}
+
+impl Reporting {
+    pub fn start(outcomes: Outcomes) -> Reporting {
+        let (balancers, changes) = watch::channel(Vec::new());
+        let mut task = JoinSet::new();
+        task.spawn(boxed(keep_recording(outcomes, changes)));
+        Reporting { balancers, task }
+    }
+
+    pub fn replace(&self, balancers: Vec<Monitored>) {
+        self.balancers.send_replace(balancers);
+    }
+
+    /// Waits until the next report will no longer mention the balancers.
+    pub async fn stop(mut self) {
+        self.task.shutdown().await;
+    }
+}
+
+async fn keep_recording(outcomes: Outcomes, mut changes: watch::Receiver<Vec<Monitored>>) {
+    let mut routes = RouteTrackers::new(outcomes.clone());
+    let mut records = BTreeMap::<SocketAddr, BalancerRecord>::new();
+    loop {
+        {
+            let balancers = changes.borrow_and_update();
+            records.retain(|address, _| balancers.iter().any(|known| known.address == *address));
+            for balancer in balancers.iter() {
+                let record = records
+                    .entry(balancer.address)
+                    .or_insert_with(|| BalancerRecord::new(&outcomes, balancer.address));
+                let update_failure = balancer.update_failure();
+                balancer.record_traffic(&mut routes, update_failure.as_ref());
+                record.test_ports(balancer);
+                record.record_update(update_failure);
+                record.describe(balancer, BALANCERS_BYTES_MAX / balancers.len());
+            }
+        }
+        routes.forget_idle();
+        if let Ok(Err(_)) = timeout(SAMPLE_INTERVAL, changes.changed()).await {
+            return;
+        }
+    }
+}
+
+impl Monitored {
+    fn update_failure(&self) -> Option<Failure> {
+        match &self.monitor {
+            Monitor::Plain { updates, .. } => updates.current(),
+            Monitor::FrontDoor(front_door) => front_door.update_failure(),
+        }
+    }
+
+    fn record_traffic(&self, routes: &mut RouteTrackers, update_failure: Option<&Failure>) {
+        let catalog_cause = match (update_failure, &self.monitor) {
+            (Some(failure), _) => failure.cause.clone(),
+            (None, Monitor::Plain { updates, .. }) => updates.last_cause(),
+            (None, Monitor::FrontDoor(_)) => Cause::Unknown,
+        };
+        for counted in self.take_traffic() {
+            let service = match &self.datacenter {
+                Some(datacenter) if !counted.service.is_empty() => {
+                    format!("{}.{datacenter}", counted.service)
+                }
+                _ => counted.service,
+            };
+            let name = counted.route.unwrap_or_else(|| self.address.to_string());
+            let key = RouteKey { name, service };
+            if !counted.is_named_by_host || routes.is_worth_tracking(&key, &counted.traffic) {
+                routes.add(key, counted.traffic, &catalog_cause);
+            }
+        }
+    }
+
+    fn take_traffic(&self) -> Vec<RouteTraffic> {
+        let proxy = match &self.monitor {
+            Monitor::FrontDoor(front_door) => return front_door.take_traffic(),
+            Monitor::Plain { proxy, .. } => proxy,
+        };
+        let of_service = |(service, traffic): (String, _)| RouteTraffic {
+            route: None,
+            is_named_by_host: !proxy.is_configured(&service),
+            service,
+            traffic,
+        };
+        proxy.take_traffic().into_iter().map(of_service).collect()
+    }
+
+    fn state(&self) -> BalancerState {
+        let mut state = match &self.monitor {
+            Monitor::Plain { .. } => BalancerState::default(),
+            Monitor::FrontDoor(front_door) => front_door.state(),
+        };
+        state.address = self.address.to_string();
+        let owner = format!("the balancer at {}", self.address);
+        let files = self.certificate_files.iter().cloned();
+        let troubles = files.filter_map(|file| file.trouble(&owner, now_s()));
+        state.certificates.extend(troubles);
+        state.certificates.order_by_key(CertificateTrouble::urgency);
+        state.certificates.truncate(TROUBLES_MAX);
+        state
+    }
+}
+
+/// What has been recorded about one balancer. Dropping it removes the balancer from the reports.
+struct BalancerRecord {
+    outcomes: Outcomes,
+    address: String,
+    updates: Tracker,
+    updates_failing_since: Option<Instant>,
+    /// Only the certificates that clients cannot use have a tracker.
+    certificates: BTreeMap<String, Tracker>,
+    /// The test of each listener, by its address and the service that depends on it.
+    port_tests: BTreeMap<(SocketAddr, String), PortTest>,
+}
+
+impl BalancerRecord {
+    fn new(outcomes: &Outcomes, address: SocketAddr) -> BalancerRecord {
+        let address = address.to_string();
+        BalancerRecord {
+            outcomes: outcomes.clone(),
+            updates: outcomes.tracker(Activity::of(Part::BalancerUpdates).named(&address)),
+            address,
+            updates_failing_since: None,
+            certificates: BTreeMap::new(),
+            port_tests: BTreeMap::new(),
+        }
+    }
+
+    fn test_ports(&mut self, balancer: &Monitored) {
+        let Monitored {
+            listeners, service, ..
+        } = balancer;
+        self.port_tests
+            .retain(|(address, tested), _| listeners.contains(address) && tested == service);
+        for address in listeners {
+            let port = Port::Tcp(*address);
+            self.port_tests
+                .entry((*address, service.clone()))
+                .or_insert_with(|| PortTest::start(&self.outcomes, port, service, "load balancer"));
+        }
+    }
+
+    fn record_update(&mut self, failure: Option<Failure>) {
+        if let Some(Failure { cause, error }) = failure {
+            self.updates.failed(cause, &error);
+            self.updates_failing_since.get_or_insert_with(Instant::now);
+        } else {
+            self.updates.succeeded();
+            self.updates_failing_since = None;
+        }
+    }
+
+    /// Sets what the reports say about the balancer, in at most `bytes_max` bytes.
+    fn describe(&mut self, balancer: &Monitored, bytes_max: usize) {
+        if !balancer.reports_regularly {
+            // A reload may have turned a front door into a plain balancer.
+            self.certificates.clear();
+            return self.outcomes.remove_balancer(&self.address);
+        }
+        let mut state = balancer.state();
+        let failing_for = self.updates_failing_since.map(|since| since.elapsed());
+        if failing_for.is_none_or(|time| time < PROBLEM_TIME_MIN) {
+            state.failures.clear();
+            state.delays.clear();
+        }
+        state.shorten_to(bytes_max);
+        self.record_certificates(&state.certificates);
+        self.outcomes.set_balancer(state);
+    }
+
+    fn record_certificates(&mut self, troubles: &[CertificateTrouble]) {
+        let now = GoTime::from_unix_secs(now_s());
+        let mut unusable = BTreeMap::new();
+        for trouble in troubles {
+            let cause = match trouble.expires {
+                None => Cause::Unknown,
+                Some(expires) if expires < now => Cause::CertificateInvalid,
+                Some(_) => continue,
+            };
+            let activity = Activity::of(Part::Certificate).named(&trouble.name);
+            let tracker = self.outcomes.tracker(activity);
+            tracker.failed(cause, &trouble.cause);
+            unusable.insert(trouble.name.clone(), tracker);
+        }
+        self.certificates = unusable;
+    }
+}
+
+impl Drop for BalancerRecord {
+    fn drop(&mut self) {
+        self.outcomes.remove_balancer(&self.address);
+    }
+}

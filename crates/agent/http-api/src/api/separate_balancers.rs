@@ -1,0 +1,254 @@
+//! The `tribune lb` processes that report through this agent, and the inquiries that wait for them.
+//!
+//! The agent cannot connect to such a process. An inquiry waits here until the process sends its
+//! next report, and the answer arrives in a request of its own.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::StatusCode;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+use tribune_routes::inquiry::{Answer, Inquiry, OpenInquiry, Site};
+use tribune_state::Caller;
+
+use crate::HttpError;
+
+/// The most processes that may report through one agent, so that a token cannot fill the leader's
+/// memory with made-up balancers.
+const PROCESSES_MAX: usize = 64;
+/// A process is forgotten once it has missed three reports.
+const SILENCE_MAX: Duration = Duration::from_secs(12);
+/// How long an inquiry waits. A process reports every three or four seconds.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(6);
+/// The most inquiries that may wait for one process.
+const INQUIRIES_MAX: usize = 32;
+
+/// Clones share the same processes.
+#[derive(Clone, Debug, Default)]
+pub struct SeparateBalancers(Arc<Mutex<Vec<Process>>>);
+
+/// Describes the process that has sent a report.
+#[derive(Clone, Debug)]
+pub struct Sender {
+    pub id: String,
+    /// The process's token. A process with another token gets none of its inquiries.
+    pub caller: Caller,
+    /// The address from which the process has connected.
+    pub address: IpAddr,
+    pub has_front_door: bool,
+    /// True if the token has the permission that is needed to ask this agent about a URL. Such an
+    /// inquiry can contain the headers of a request, so no other process may see it.
+    pub may_see_urls: bool,
+}
+
+impl Sender {
+    fn is(&self, other: &Sender) -> bool {
+        self.id == other.id && self.caller == other.caller
+    }
+}
+
+#[derive(Debug)]
+struct Process {
+    sender: Sender,
+    reported_at: Instant,
+    inquiries: Vec<Waiting>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    open: OpenInquiry,
+    is_sent: bool,
+    answer: oneshot::Sender<Answer>,
+}
+
+impl SeparateBalancers {
+    /// Records that a process has sent a report.
+    ///
+    /// # Errors
+    /// 429 if too many other processes report through this agent.
+    pub fn note_report(&self, sender: &Sender) -> Result<(), HttpError> {
+        let mut processes = self.processes();
+        if let Some(known) = processes.iter_mut().find(|known| known.sender.is(sender)) {
+            known.sender = sender.clone();
+            known.reported_at = Instant::now();
+            return Ok(());
+        }
+        if processes.len() >= PROCESSES_MAX {
+            let text = format!("{PROCESSES_MAX} load balancers already report through this agent");
+            return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, text));
+        }
+        processes.push(Process {
+            sender: sender.clone(),
+            reported_at: Instant::now(),
+            inquiries: Vec::new(),
+        });
+        Ok(())
+    }
+
+    /// Returns the inquiries that the process has not received yet.
+    pub fn take_inquiries(&self, sender: &Sender) -> Vec<OpenInquiry> {
+        let mut processes = self.processes();
+        let own = processes.iter_mut().filter(|known| known.sender.is(sender));
+        let mut unsent = Vec::new();
+        for waiting in own.flat_map(|process| &mut process.inquiries) {
+            if !waiting.is_sent {
+                waiting.is_sent = true;
+                unsent.push(waiting.open.clone());
+            }
+        }
+        unsent
+    }
+
+    /// Passes an answer to whoever waits for it. Does nothing if nobody does.
+    pub fn answer(&self, id: &str, answer: Answer) {
+        for Process { inquiries, .. } in self.processes().iter_mut() {
+            if let Some(position) = inquiries.iter().position(|waiting| waiting.open.id == id) {
+                let _ = inquiries.swap_remove(position).answer.send(answer);
+                return;
+            }
+        }
+    }
+
+    /// Asks each process that has a front door. `agent_site` is where this agent runs.
+    pub async fn ask(&self, inquiry: &Inquiry, agent_site: &Site) -> Vec<Answer> {
+        let mut asked = Vec::new();
+        for process in self.processes().iter_mut() {
+            if process.sender.has_front_door {
+                asked.push(process.ask(inquiry, agent_site));
+            }
+        }
+        join_all(asked).await
+    }
+
+    /// Returns the processes that still report, without the inquiries that have timed out.
+    fn processes(&self) -> MutexGuard<'_, Vec<Process>> {
+        let mut processes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        processes.retain_mut(|process| {
+            let inquiries = &mut process.inquiries;
+            inquiries.retain(|waiting| !waiting.answer.is_closed());
+            process.reported_at.elapsed() < SILENCE_MAX
+        });
+        processes
+    }
+}
+
+impl Process {
+    /// Queues an inquiry, and returns the future that waits for its answer.
+    fn ask(
+        &mut self,
+        inquiry: &Inquiry,
+        agent_site: &Site,
+    ) -> impl Future<Output = Answer> + use<> {
+        let mut site = agent_site.clone();
+        site.process.clone_from(&self.sender.id);
+        if !self.sender.address.is_loopback() {
+            site.machine = self.sender.address.to_string();
+        }
+        let queued = self.queue(inquiry);
+        async move {
+            let answered = match queued {
+                Ok(answer) => match timeout(ANSWER_TIME_MAX, answer).await {
+                    Ok(Ok(answer)) => Ok(answer),
+                    _ => Err(Unanswered::Late),
+                },
+                Err(refusal) => Err(refusal),
+            };
+            let mut answer = answered.unwrap_or_else(|reason| {
+                let error = format!("the load balancer on {} {reason}", site.process);
+                Answer::of_error(&site.node, error)
+            });
+            answer.set_site(&site);
+            answer
+        }
+    }
+
+    fn queue(&mut self, inquiry: &Inquiry) -> Result<oneshot::Receiver<Answer>, Unanswered> {
+        if matches!(inquiry, Inquiry::Url(_)) && !self.sender.may_see_urls {
+            return Err(Unanswered::Forbidden);
+        }
+        if self.inquiries.len() >= INQUIRIES_MAX {
+            return Err(Unanswered::Busy);
+        }
+        let (answer, receiver) = oneshot::channel();
+        self.inquiries.push(Waiting {
+            open: OpenInquiry {
+                id: uuid::Uuid::new_v4().to_string(),
+                inquiry: inquiry.clone(),
+            },
+            is_sent: false,
+            answer,
+        });
+        Ok(receiver)
+    }
+}
+
+/// Completes the sentence "the load balancer ...".
+#[derive(Debug, thiserror::Error)]
+enum Unanswered {
+    #[error("did not answer in {ANSWER_TIME_MAX:?}")]
+    Late,
+    #[error("cannot be asked about a URL, because its token lacks agent:read on this node")]
+    Forbidden,
+    #[error("has too many questions to answer")]
+    Busy,
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_routes::explain::Question;
+    use tribune_routes::report::{RoutesQuery, RoutesReport};
+
+    use super::*;
+
+    fn sender(id: &str) -> Sender {
+        Sender {
+            id: id.to_owned(),
+            caller: Caller::Anonymous,
+            address: IpAddr::from([127, 0, 0, 9]),
+            has_front_door: true,
+            may_see_urls: false,
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_process_itself_gets_an_inquiry_and_only_once() {
+        let balancers = SeparateBalancers::default();
+        let own = sender("edge");
+        balancers.note_report(&own).unwrap();
+        let other_token = Sender {
+            caller: Caller::Server,
+            ..sender("edge")
+        };
+        let inquiry = Inquiry::Routes(RoutesQuery::default());
+        let site = Site::default();
+        let process = async {
+            assert!(balancers.take_inquiries(&other_token).is_empty());
+            let open = balancers.take_inquiries(&own).pop().unwrap();
+            assert!(balancers.take_inquiries(&own).is_empty());
+            let answer = Answer {
+                routes: vec![RoutesReport::default()],
+                ..Answer::default()
+            };
+            balancers.answer(&open.id, answer);
+        };
+        let (answers, ()) = tokio::join!(biased; balancers.ask(&inquiry, &site), process);
+        assert_eq!(answers[0].routes[0].site.process, "edge");
+
+        let url = Inquiry::Url(Question::default());
+        let answers = balancers.ask(&url, &site).await;
+        assert!(answers[0].errors[0].error.contains("agent:read"));
+    }
+
+    #[tokio::test]
+    async fn the_number_of_processes_is_limited() {
+        let balancers = SeparateBalancers::default();
+        for number in 0..PROCESSES_MAX {
+            balancers.note_report(&sender(&number.to_string())).unwrap();
+        }
+        assert!(balancers.note_report(&sender("one more")).is_err());
+        assert!(balancers.note_report(&sender("0")).is_ok());
+    }
+}

@@ -1,0 +1,22 @@
+//! Asks the front doors of this node about their routes: those in this agent, and those in the
+//! `tribune lb` processes that report through it.
+
+use tribune_routes::inquiry::{Answer, Inquiry, Site};
+
+use crate::Api;
+
+/// Returns what all front doors of this node answer. The caller's permission must have been checked
+/// already.
+pub async fn ask_own(api: &Api, inquiry: &Inquiry) -> Answer {
+    let site = Site {
+        node: api.config.node.name.clone(),
+        process: String::new(),
+        machine: api.config.network.advertise.to_string(),
+    };
+    let mut answer = api.monitoring.load_balancers.answer(inquiry);
+    answer.set_site(&site);
+    for separate in api.monitoring.separate_balancers.ask(inquiry, &site).await {
+        answer.append(separate);
+    }
+    answer
+}

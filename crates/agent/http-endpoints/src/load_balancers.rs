@@ -1,0 +1,188 @@
+//! The routes with which `tribune lb` reports through its agent, and those that ask all front doors
+//! of the datacenter. Consul has none of them.
+//!
+//! The servers know from the reports of outcomes which nodes have front doors. The details are too
+//! large for a report, so each of those nodes is asked through the relay.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::StatusCode;
+use tokio::time::timeout;
+use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, RelayedRequest};
+use tribune_http_api::api::balancers::{parse_question, parse_routes_query};
+use tribune_http_api::api::separate_balancers::Sender;
+use tribune_http_api::{
+    Api, Call, HttpError, access, front_doors, options, outcome_reports, relay,
+};
+use tribune_http_server::Reply;
+use tribune_http_server::body::too_large;
+use tribune_outcomes::{REPORT_BYTES_MAX, Report, ReporterKind};
+use tribune_reporting::Delivery;
+use tribune_routes::inquiry::{Answer, FrontDoorList, Inquiry, Receipt};
+use tribune_state::acl::{Permissions, Resource};
+
+use crate::status::activity;
+
+/// The longest id of a reporter. A host name has at most 255 bytes, and an address follows it.
+const ID_BYTES_MAX: usize = 320;
+/// How long a report waits for the leader. The balancer itself gives up after three seconds.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most routes of one front door in a response, so that they fit into a relayed answer.
+const ROUTES_MAX: usize = 1000;
+/// The most nodes that one request asks.
+const NODES_MAX: usize = 64;
+
+/// Passes the report of a `tribune lb` on to the leader, and returns the inquiries that wait for it.
+pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let node = &api.config.node.name;
+    let permissions = access::permissions(&api, &call.caller).await?;
+    let body = call.body.read(REPORT_BYTES_MAX, too_large).await?;
+    let mut report = Report::from_json(&body)
+        .map_err(|error| HttpError::bad(format!("the body is not a report: {error}")))?;
+    if !(1..=ID_BYTES_MAX).contains(&report.reporter.id.len()) {
+        let text = format!("the reporter's ID must have between 1 and {ID_BYTES_MAX} bytes");
+        return Err(HttpError::bad(text));
+    }
+    // A balancer must not be able to speak for an agent, or for another node.
+    report.reporter.kind = ReporterKind::Balancer;
+    report.reporter.node.clone_from(node);
+
+    let sender = Sender {
+        id: report.reporter.id.clone(),
+        caller: call.caller,
+        address: call.transfer.client.to_canonical(),
+        has_front_door: report.balancers.iter().any(|state| state.is_front_door),
+        may_see_urls: permissions.allows(Resource::Agent.read(node)),
+    };
+    let balancers = &api.monitoring.separate_balancers;
+    balancers.note_report(&sender)?;
+    let delivery = timeout(LEADER_WAIT_MAX, outcome_reports::send(&api, report)).await;
+    let receipt = Receipt {
+        is_accepted: delivery == Ok(Delivery::Accepted),
+        is_refused: delivery == Ok(Delivery::Refused),
+        inquiries: balancers.take_inquiries(&sender),
+    };
+    Ok(Reply::json(&receipt, api.layout(&call.params)))
+}
+
+/// Takes the answer of a `tribune lb` to an inquiry.
+pub async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let id = call.rest_or("the id of the inquiry is missing")?;
+    let body = call.body.read(RELAYED_BYTES_MAX, too_large).await?;
+    let answer = serde_json::from_slice(&body)
+        .map_err(|error| HttpError::bad(format!("the body is not an answer: {error}")))?;
+    api.monitoring.separate_balancers.answer(&id, answer);
+    Ok(Reply::done())
+}
+
+/// Lists the routes of all front doors, with their traffic.
+pub async fn routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let mut query = parse_routes_query(&call.params)?;
+    query.limit = Some(query.limit.unwrap_or(ROUTES_MAX).min(ROUTES_MAX));
+    let (answer, is_complete) = ask_all(&api, &call, &Inquiry::Routes(query)).await?;
+    let list = FrontDoorList {
+        is_complete,
+        errors: answer.errors,
+        front_doors: answer.routes,
+    };
+    Ok(Reply::json(&list, api.layout(&call.params)))
+}
+
+/// Explains how each front door would route a URL.
+pub async fn why_url(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let inquiry = Inquiry::Url(parse_question(&call.params)?);
+    let (answer, is_complete) = ask_all(&api, &call, &inquiry).await?;
+    let list = FrontDoorList {
+        is_complete,
+        errors: answer.errors,
+        front_doors: answer.urls,
+    };
+    Ok(Reply::json(&list, api.layout(&call.params)))
+}
+
+/// Asks the front doors of all nodes, or of the one that the parameter `node` names. Also returns
+/// whether all of them have been found.
+async fn ask_all(api: &Api, call: &Call, inquiry: &Inquiry) -> Result<(Answer, bool), HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    access::refuse_blocked(api, inquiry.own_path())?;
+    let permissions = access::permissions(api, &call.caller).await?;
+    let own_node = &api.config.node.name;
+    let wanted_node = call.params.find("node").filter(|node| !node.is_empty());
+    if let Some(node) = wanted_node {
+        permissions.require(Resource::Agent.read(node))?;
+        if node.eq_ignore_ascii_case(own_node) {
+            return Ok((front_doors::ask_own(api, inquiry).await, true));
+        }
+        permissions.require(Resource::Operator.read(""))?;
+    }
+
+    // Only nodes that have reported are asked, because an older agent cannot decode the request.
+    let known = activity::gather(api, &call.caller, &permissions, None).await;
+    let mut all = Answer::default();
+    let mut nodes = BTreeSet::new();
+    for known in &known.reports {
+        let reporter = &known.report.reporter;
+        let has_front_door = known
+            .report
+            .balancers
+            .iter()
+            .any(|state| state.is_front_door);
+        let is_wanted = wanted_node.is_none_or(|node| node.eq_ignore_ascii_case(&reporter.node));
+        if !has_front_door || !is_wanted {
+            continue;
+        }
+        if known.is_silent {
+            let error = format!("the front door on {} has stopped reporting", reporter.id);
+            all.append(Answer::of_error(&reporter.node, error));
+        } else {
+            nodes.insert(reporter.node.as_str());
+        }
+    }
+    if wanted_node.is_none() && permissions.allows(Resource::Agent.read(own_node)) {
+        nodes.insert(own_node);
+    }
+
+    let is_complete = known.is_complete
+        && permissions.allows(Resource::Operator.read(""))
+        && nodes.len() <= NODES_MAX;
+    let ask = async |node: &str| {
+        let answer = ask_node(api, call, &permissions, node, inquiry).await;
+        answer.unwrap_or_else(|error| Answer::of_error(node, error.text().to_owned()))
+    };
+    let mut asked = Vec::new();
+    for node in nodes.into_iter().take(NODES_MAX) {
+        asked.push(ask(node));
+    }
+    for answer in join_all(asked).await {
+        all.append(answer);
+    }
+    Ok((all, is_complete))
+}
+
+async fn ask_node(
+    api: &Api,
+    call: &Call,
+    permissions: &Permissions,
+    node: &str,
+    inquiry: &Inquiry,
+) -> Result<Answer, HttpError> {
+    permissions.require(Resource::Agent.read(node))?;
+    if node == api.config.node.name {
+        return Ok(front_doors::ask_own(api, inquiry).await);
+    }
+    let invalid = |error: serde_json::Error| HttpError::internal(error.to_string());
+    let request = RelayedRequest {
+        id: uuid::Uuid::new_v4(),
+        node: node.into(),
+        instance: None,
+        work: NodeWork::FrontDoors(serde_json::to_string(inquiry).map_err(invalid)?),
+    };
+    let relayed = relay::ask(api, &call.caller, request).await?;
+    if relayed.status != StatusCode::OK.as_u16() {
+        return Err(HttpError::new(StatusCode::BAD_GATEWAY, relayed.body));
+    }
+    serde_json::from_str(&relayed.body).map_err(invalid)
+}

@@ -1,0 +1,169 @@
+//! Finds the front doors that `lb routes` and `why url` ask: the one at a status port, those of one
+//! node, those of the agent, or else all of the datacenter.
+
+use serde::de::DeserializeOwned;
+use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_client::api::visible;
+use tribune_client::raw::{self, Call};
+use tribune_client::{Client, Config, Error};
+use tribune_routes::inquiry::{FrontDoorList, NodeError, Site};
+
+pub(super) const NODE_FLAG: Flag = Flag::text(
+    "node",
+    "Ask the front doors on this node. By default, the command asks those of the agent, or those \
+     of the whole datacenter if the agent has none.",
+);
+pub(super) const STATUS_FLAG: Flag = Flag::text(
+    "status-addr",
+    "The -status-listen address of a separate load balancer. By default, the command asks the \
+     agent.",
+);
+
+const NO_TABLES: &str = "this address has no tables of routes: it is not the HTTP port of an agent \
+                         or the -status-listen of a balancer, or the version there is too old";
+const NONE_HERE: &str = "No load balancer here has a table of routes, as it would with \
+                         routes_from_tags. For a separate one, set -status-addr to its \
+                         -status-listen";
+
+/// The same question in the two forms that the API has for it.
+pub(super) struct Request<'a> {
+    /// The route that asks the agent's own front doors, or those behind a status port.
+    pub own_path: &'static str,
+    /// The route that asks the front doors of the datacenter.
+    pub all_path: &'static str,
+    pub params: Vec<(&'static str, &'a str)>,
+    /// The start of an error message.
+    pub failure: &'static str,
+}
+
+pub(super) struct FrontDoors<'a> {
+    client: Client,
+    node: Option<&'a str>,
+    is_status_port: bool,
+}
+
+impl<'a> FrontDoors<'a> {
+    pub fn of(console: &mut Console, flags: &'a Parsed) -> Result<FrontDoors<'a>, Failure> {
+        let node = flags.given(NODE_FLAG.name);
+        let status_address = flags.given(STATUS_FLAG.name);
+        let client = match (status_address, node) {
+            (Some(_), Some(_)) => {
+                return Err(Failure::text("Use either -node or -status-addr, not both"));
+            }
+            // The token is not sent to the status port, which does not need one.
+            (Some(address), None) => Client::new(Config::new(address))
+                .map_err(|error| Failure::text(format!("Invalid -status-addr: {error}")))?,
+            (None, _) => console.client(flags)?,
+        };
+        Ok(FrontDoors {
+            client,
+            node,
+            is_status_port: status_address.is_some(),
+        })
+    }
+
+    /// Returns the host of the machine on which the front door at `site` runs.
+    pub fn machine(&self, site: &Site) -> String {
+        if !site.machine.is_empty() {
+            return site.machine.clone();
+        }
+        match raw::host(&self.client) {
+            host if host.is_empty() => "localhost".to_owned(),
+            host => host,
+        }
+    }
+
+    /// Returns one report for each front door, and at least one. Those that do not answer are
+    /// mentioned on standard error.
+    pub fn ask<T: DeserializeOwned>(
+        &self,
+        console: &mut Console,
+        request: &Request<'_>,
+    ) -> Result<Vec<T>, Failure> {
+        let too_old = || Failure::text(format!("{}: {NO_TABLES}", request.failure));
+        if self.node.is_none() {
+            let own: Option<Vec<T>> = self.fetch(console, request.own_path, request)?;
+            let own = own.ok_or_else(too_old)?;
+            if !own.is_empty() {
+                return Ok(own);
+            }
+            if self.is_status_port {
+                return Err(Failure::text(NONE_HERE));
+            }
+        }
+        let list: FrontDoorList<T> = match self.fetch(console, request.all_path, request)? {
+            Some(list) => list,
+            None if self.node.is_some() => return Err(too_old()),
+            None => return Err(Failure::text(NONE_HERE)),
+        };
+        if list.front_doors.is_empty() {
+            return Err(self.nothing_found(&list, request.failure));
+        }
+        for error in &list.errors {
+            console.notice(&format!("Left out: {}", error_text(error)));
+        }
+        Ok(list.front_doors)
+    }
+
+    fn nothing_found<T>(&self, list: &FrontDoorList<T>, failure: &str) -> Failure {
+        if !list.errors.is_empty() {
+            let errors: Vec<_> = list.errors.iter().map(error_text).collect();
+            return Failure::text(format!("{failure}: {}", errors.join("; ")));
+        }
+        if !list.is_complete {
+            return Failure::text(format!(
+                "{NONE_HERE}. To find those on other nodes, the command needs a server, and a token \
+                 with operator:read"
+            ));
+        }
+        let place = match self.node {
+            Some(node) => format!("on the node {node:?}"),
+            None => "in this datacenter".to_owned(),
+        };
+        Failure::text(format!(
+            "No load balancer {place} has reported a table of routes, as it would with \
+             routes_from_tags. For a separate one that does not report, set -status-addr to its \
+             -status-listen"
+        ))
+    }
+
+    /// Returns `None` if the other side does not have the route.
+    fn fetch<T: DeserializeOwned>(
+        &self,
+        console: &Console,
+        path: &'static str,
+        request: &Request<'_>,
+    ) -> Result<Option<T>, Failure> {
+        let mut call = Call::new("GET", path, "");
+        let node = self.node.map(|node| (NODE_FLAG.name, node));
+        for (name, value) in request.params.iter().copied().chain(node) {
+            call = call.with(name, value);
+        }
+        let read = async {
+            let answer = raw::fetch(&self.client, call.path_and_query()).await?;
+            match answer.status {
+                200 => Ok(Some(answer.body)),
+                404 => Ok(None),
+                status => Err(Error::refusal(status, &answer.body)),
+            }
+        };
+        let failure = request.failure;
+        let body = console.wait(read, failure)?;
+        body.map(|body| serde_json::from_slice(&body))
+            .transpose()
+            .map_err(|error| Failure::text(format!("{failure}: {NO_TABLES} ({error})")))
+    }
+}
+
+fn error_text(NodeError { node, error }: &NodeError) -> String {
+    visible::line(&format!("node {node}: {error}")).to_string()
+}
+
+/// Says where a front door runs. Returns `None` if it was asked directly.
+pub(super) fn site_text(site: &Site) -> Option<String> {
+    match (site.node.as_str(), site.process.as_str()) {
+        ("", _) => None,
+        (node, "") => Some(node.to_owned()),
+        (node, process) => Some(format!("{node}, for a separate load balancer on {process}")),
+    }
+}

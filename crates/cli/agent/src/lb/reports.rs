@@ -1,0 +1,149 @@
+//! Sends the reports of `tribune lb` to its agent, which passes them on to the servers. The agent's
+//! receipt may contain inquiries about the routes, which are answered in requests of their own.
+
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use hyper::Method;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tribune_agent::load_balancers::status::Observers;
+use tribune_base::task::boxed;
+use tribune_client::raw::Fetched;
+use tribune_client::{Client, Error};
+use tribune_front_door::ClusterRequest;
+use tribune_outcomes::{Report, Reporter, ReporterKind};
+use tribune_reporting::{Delivery, keep_reporting};
+use tribune_routes::inquiry::{ANSWER_PATH, OpenInquiry, REPORT_PATH, Receipt};
+
+/// How long the last report may delay the end of the process, and an answer the next one.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
+/// The most inquiries that wait for their answers. Further ones are dropped.
+const INQUIRIES_MAX: usize = 32;
+
+/// The tasks that report and answer.
+pub(super) struct Reports {
+    client: Client,
+    reporter: Reporter,
+    tasks: JoinSet<()>,
+}
+
+impl Reports {
+    /// `address` is that of the process's first listener.
+    pub fn start(client: &Client, observers: &Observers, address: SocketAddr) -> Reports {
+        let machine = tribune_os::machine::host_name();
+        let reporter = Reporter {
+            kind: ReporterKind::Balancer,
+            // The agent fills in its own node.
+            node: String::new(),
+            id: format!("{} at {address}", machine.to_string_lossy()),
+        };
+        let (inquiries, received) = mpsc::channel(INQUIRIES_MAX);
+        let channel = Channel {
+            client: client.clone(),
+            inquiries,
+            has_warned: AtomicBool::new(false),
+        };
+        let outcomes = observers.outcomes().clone();
+        let own_reporter = reporter.clone();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(boxed(async move {
+            let send = |report| Box::pin(channel.send(report)) as _;
+            keep_reporting(&outcomes, &own_reporter, &send).await;
+        }));
+        let answering = keep_answering(client.clone(), observers.clone(), received);
+        tasks.spawn(boxed(answering));
+        Reports {
+            client: client.clone(),
+            reporter,
+            tasks,
+        }
+    }
+
+    /// Tells the servers that this process stops on purpose.
+    pub async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        let last = Report::last_of(self.reporter).into_json();
+        let sending = put(&self.client, REPORT_PATH.to_owned(), last);
+        let _ = timeout(REQUEST_TIME_MAX, sending).await;
+    }
+}
+
+struct Channel {
+    client: Client,
+    inquiries: mpsc::Sender<OpenInquiry>,
+    /// True once the current refusal has been logged.
+    has_warned: AtomicBool,
+}
+
+impl Channel {
+    async fn send(&self, report: Report) -> Delivery {
+        let sent = put(&self.client, REPORT_PATH.to_owned(), report.into_json()).await;
+        let Ok(response) = sent else {
+            return Delivery::Failed;
+        };
+        match response.status {
+            200 => self.take_receipt(&response.body),
+            // The agent is Consul's, or an older one.
+            404 | 405 => Delivery::Refused,
+            400..500 => {
+                if !self.has_warned.swap(true, Relaxed) {
+                    tracing::warn!(
+                        error = %Error::refusal(response.status, &response.body),
+                        "the agent refuses this load balancer's reports, so `tribune status` cannot \
+                         show its failures. Its token needs node:read on the agent's node"
+                    );
+                }
+                Delivery::Refused
+            }
+            _ => Delivery::Failed,
+        }
+    }
+
+    fn take_receipt(&self, json: &[u8]) -> Delivery {
+        self.has_warned.store(false, Relaxed);
+        let receipt: Receipt = match serde_json::from_slice(json) {
+            Ok(receipt) => receipt,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the agent's receipt for a report");
+                return Delivery::Failed;
+            }
+        };
+        for inquiry in receipt.inquiries {
+            let _ = self.inquiries.try_send(inquiry);
+        }
+        if receipt.is_accepted {
+            Delivery::Accepted
+        } else if receipt.is_refused {
+            Delivery::Refused
+        } else {
+            Delivery::Failed
+        }
+    }
+}
+
+async fn keep_answering(
+    client: Client,
+    observers: Observers,
+    mut inquiries: mpsc::Receiver<OpenInquiry>,
+) {
+    while let Some(OpenInquiry { id, inquiry }) = inquiries.recv().await {
+        if let Ok(answer) = serde_json::to_vec(&observers.answer(&inquiry)) {
+            // Whoever has asked is told if the answer does not arrive.
+            let sending = put(&client, format!("{ANSWER_PATH}{id}"), answer);
+            let _ = timeout(REQUEST_TIME_MAX, sending).await;
+        }
+    }
+}
+
+async fn put(client: &Client, target: String, body: Vec<u8>) -> Result<Fetched, Error> {
+    let request = ClusterRequest {
+        method: Method::PUT,
+        target,
+        body: body.into(),
+    };
+    request.send_with(client.clone()).await
+}

@@ -1,0 +1,123 @@
+//! How any agent asks the front doors of other processes about their routes.
+//!
+//! An [`Inquiry`] reaches another agent through the relay. `tribune lb` has no port for it, so it
+//! receives the inquiry in the [`Receipt`] for its next report, and then sends its [`Answer`].
+//! All of these travel as JSON, so that a later version can add fields.
+
+use serde::{Deserialize, Serialize};
+
+use crate::explain::Question;
+use crate::report::{ROUTES_PATH, RoutesQuery, RoutesReport, URL_PATH, UrlReport};
+
+/// Lists the routes of all front doors in the datacenter.
+pub const ALL_ROUTES_PATH: &str = "/v1/load-balancers/routes";
+/// Explains a URL for all front doors in the datacenter.
+pub const ALL_URL_PATH: &str = "/v1/load-balancers/why-url";
+/// Where `tribune lb` sends its reports of outcomes.
+pub const REPORT_PATH: &str = "/v1/agent/load-balancers/report";
+/// Where `tribune lb` sends an answer. The id of the inquiry follows.
+pub const ANSWER_PATH: &str = "/v1/agent/load-balancers/answer/";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Inquiry {
+    Routes(RoutesQuery),
+    Url(Question),
+}
+
+impl Inquiry {
+    /// The route with which an agent answers the same about its own front doors.
+    pub fn own_path(&self) -> &'static str {
+        match self {
+            Inquiry::Routes(_) => ROUTES_PATH,
+            Inquiry::Url(_) => URL_PATH,
+        }
+    }
+}
+
+/// What some front doors have answered. Only the list that the inquiry asks for is filled.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Answer {
+    pub routes: Vec<RoutesReport>,
+    pub urls: Vec<UrlReport>,
+    pub errors: Vec<NodeError>,
+}
+
+impl Answer {
+    pub fn of_error(node: &str, error: String) -> Answer {
+        let node = node.to_owned();
+        Answer {
+            errors: vec![NodeError { node, error }],
+            ..Answer::default()
+        }
+    }
+
+    pub fn append(&mut self, other: Answer) {
+        self.routes.extend(other.routes);
+        self.urls.extend(other.urls);
+        self.errors.extend(other.errors);
+    }
+
+    /// Records where the front doors that have answered run.
+    pub fn set_site(&mut self, site: &Site) {
+        for report in &mut self.routes {
+            report.site.clone_from(site);
+        }
+        for report in &mut self.urls {
+            report.site.clone_from(site);
+        }
+        for error in &mut self.errors {
+            error.node.clone_from(&site.node);
+        }
+    }
+}
+
+/// Where a front door runs. All fields are empty if the front door was asked directly.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Site {
+    /// The node of the agent that runs the front door, or through which it reports.
+    pub node: String,
+    /// Identifies a `tribune lb`. It is empty for a front door inside an agent.
+    pub process: String,
+    /// The IP address of the front door's machine.
+    pub machine: String,
+}
+
+/// Why a front door on a node has not answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeError {
+    pub node: String,
+    pub error: String,
+}
+
+/// The response of [`ALL_ROUTES_PATH`] and [`ALL_URL_PATH`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FrontDoorList<T> {
+    /// False if there may be front doors that the agent could not find.
+    pub is_complete: bool,
+    pub errors: Vec<NodeError>,
+    pub front_doors: Vec<T>,
+}
+
+/// The response of [`REPORT_PATH`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Receipt {
+    /// True if the leader has the report.
+    pub is_accepted: bool,
+    /// True if the servers will not accept reports for now, for example because they are too old.
+    pub is_refused: bool,
+    pub inquiries: Vec<OpenInquiry>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OpenInquiry {
+    /// A random id, which also entitles its holder to answer.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub inquiry: Inquiry,
+}

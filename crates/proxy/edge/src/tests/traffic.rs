@@ -1,0 +1,95 @@
+//! Which requests count as failures of a route, and what a probe learns.
+
+use tribune_balancer::proxy::FaultKind;
+
+use super::*;
+
+/// The route, the service and the fault of the one request that has been counted.
+fn counted(front: &Front) -> Option<(String, String, Option<FaultKind>)> {
+    let mut all = front.edge.take_traffic();
+    let row = all.pop()?;
+    assert_eq!((row.traffic.served + row.traffic.failed, all.len()), (1, 0));
+    let fault = row.traffic.last_fault.map(|fault| fault.kind);
+    Some((row.route.unwrap(), row.service, fault))
+}
+
+async fn front_with_every_kind_of_route() -> (Front, Echo) {
+    let front = Front::start(json!({
+        "routes_from_tags": true,
+        "routes": [
+            { "path": "/paused", "respond": { "status": 503, "body": "later" } },
+            { "path": "/misspelled", "service": "wbe" },
+        ],
+    }));
+    let web = Echo::start("web-1").await;
+    let tags = [
+        "urlprefix-/web",
+        "urlprefix-/denied deny=ip:127.0.0.0/8",
+        "urlprefix-/closed auth=unknown",
+    ];
+    front.register("web", &[web.row("web", &tags)]);
+    front.answer_watches(&[]).await;
+    (front, web)
+}
+
+#[tokio::test]
+async fn only_requests_that_the_balancer_cannot_serve_are_failures() {
+    let (front, _web) = front_with_every_kind_of_route().await;
+    for (path, route, service, fault) in [
+        ("web", "urlprefix-/web", "web", None),
+        ("denied", "urlprefix-/denied", "web", None),
+        ("paused", "routes[0]", "", None),
+        (
+            "misspelled",
+            "routes[1]",
+            "wbe",
+            Some(FaultKind::NoInstance),
+        ),
+        (
+            "closed",
+            "urlprefix-/closed",
+            "web",
+            Some(FaultKind::InvalidRoute),
+        ),
+    ] {
+        front.get(&format!("t/{path}"), "").await;
+        assert_eq!(counted(&front), Some((route.into(), service.into(), fault)));
+    }
+}
+
+#[tokio::test]
+async fn a_route_that_left_with_its_service_fails_until_the_service_is_back() {
+    let (front, web) = front_with_every_kind_of_route().await;
+    front.register("web", &[]);
+    assert_eq!(front.get("t/web", "").await.status, 404);
+    let missing = (
+        "urlprefix-/web".into(),
+        "web".into(),
+        Some(FaultKind::NoInstance),
+    );
+    assert_eq!(counted(&front), Some(missing));
+    front.get("t/never-existed", "").await;
+    assert_eq!(counted(&front), None);
+
+    front.register("web", &[web.row("web", &["urlprefix-/moved"])]);
+    front.get("t/web", "").await;
+    assert_eq!(counted(&front), None);
+}
+
+#[tokio::test]
+async fn a_probe_learns_the_stage_at_which_it_ends() {
+    let (front, _web) = front_with_every_kind_of_route().await;
+    for (path, stage) in [
+        ("nothing", "route"),
+        ("closed", "route"),
+        ("denied", "middleware"),
+        ("misspelled", "instance"),
+        ("web", "instance"),
+    ] {
+        let headers = "connection: close\ntribune-probe: 1";
+        let mut stream = front.begin("HEAD", &format!("t/{path}"), headers).await;
+        let mut head = String::new();
+        stream.read_to_string(&mut head).await.unwrap();
+        assert_eq!(value(&head, "tribune-probe-stage"), Some(stage), "{head}");
+    }
+}

@@ -1,0 +1,158 @@
+//! Collects how the requests of each route have ended.
+//!
+//! A route from a tag disappears with the last instance of its service, and its clients then get
+//! 404. `LostRoutes` remembers such routes for a while, so that these requests count as failures of
+//! that service, and not as requests for a page that never existed.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tribune_balancer::proxy::router::now;
+use tribune_balancer::proxy::{Fault, FaultKind, Traffic};
+use tribune_routes::model::{Action, Request};
+use tribune_routes::table::Entry;
+
+use crate::lock;
+use crate::plan::Plan;
+use crate::shared::Shared;
+
+/// The most lost routes that are remembered. Each request without a route is compared with all.
+const LOST_ROUTES_MAX: usize = 64;
+/// How long a route is remembered if its service was unhealthy when it was removed, as after a
+/// crash.
+const CRASHED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+/// How long a route is remembered if its service was healthy. It was then probably retired on
+/// purpose, and crawlers may go on asking for it for months.
+const RETIRED_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The requests of one route for one service.
+#[derive(Clone, Debug)]
+pub struct RouteTraffic {
+    /// The name of the route. It is `None` for requests that arrived before the routes were known.
+    pub route: Option<String>,
+    /// Empty if the requests were not meant for a particular service.
+    pub service: String,
+    /// True if the clients have named the service in their host, so it may never have existed.
+    pub is_named_by_host: bool,
+    pub traffic: Traffic,
+}
+
+/// Returns the traffic of each route that has had requests since the previous call.
+pub(crate) fn take(shared: &Shared) -> Vec<RouteTraffic> {
+    let mut counted = Vec::new();
+    counted.extend(shared.unrouted.take().map(|traffic| RouteTraffic {
+        route: None,
+        service: String::new(),
+        is_named_by_host: false,
+        traffic,
+    }));
+    let routing = shared.routing.load_full();
+    for entry in routing.table.entries() {
+        take_of_route(entry, &mut counted);
+    }
+    for entry in shared.lost_routes.current() {
+        take_of_route(&entry, &mut counted);
+    }
+    counted
+}
+
+fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
+    let Some(plan) = entry.attached::<Plan>() else {
+        return;
+    };
+    let action = &entry.route.action;
+    let mut add = |service: &str, is_named_by_host, traffic| {
+        counted.push(RouteTraffic {
+            route: Some(plan.name.to_string()),
+            service: service.to_owned(),
+            is_named_by_host,
+            traffic,
+        });
+    };
+    for split in &plan.splits {
+        if !matches!(action, Action::ForwardByHost(_)) {
+            if let Some(traffic) = split.tally.take() {
+                add(&split.slot.key().service, false, traffic);
+            }
+        } else if let Ok(backend) = split.slot.backend() {
+            for (service, traffic) in backend.family().take_named_traffic() {
+                add(&service, true, traffic);
+            }
+        }
+    }
+    if let Some(mut traffic) = plan.tally.take() {
+        // Clients are not told why a route is closed, but the operator is.
+        if entry.route.is_closed() && traffic.failed > 0 {
+            let text = format!("the route is {action}");
+            traffic.last_fault = Some(Fault::new(FaultKind::InvalidRoute, text));
+        }
+        let first_backend = action
+            .backends()
+            .next()
+            .filter(|_| matches!(action, Action::Forward(_)));
+        let service = first_backend.map(|key| key.service.as_str());
+        let service = service.or(entry.route.origin.service());
+        add(service.unwrap_or_default(), false, traffic);
+    }
+}
+
+/// The routes that have recently disappeared with the last instance of their service.
+#[derive(Default)]
+pub(crate) struct LostRoutes {
+    /// The oldest comes first.
+    routes: Mutex<VecDeque<LostRoute>>,
+}
+
+struct LostRoute {
+    entry: Arc<Entry>,
+    forget_at: Duration,
+}
+
+impl LostRoutes {
+    pub fn add(&self, removed: &[Arc<Entry>]) {
+        let mut routes = lock(&self.routes);
+        for entry in removed {
+            if !matches!(entry.route.action, Action::Forward(_)) {
+                continue;
+            }
+            if routes.len() >= LOST_ROUTES_MAX {
+                routes.pop_front();
+            }
+            let time = if entry.is_down() {
+                CRASHED_TIME_MAX
+            } else {
+                RETIRED_TIME_MAX
+            };
+            routes.push_back(LostRoute {
+                entry: entry.clone(),
+                forget_at: now() + time,
+            });
+        }
+    }
+
+    /// Forgets the routes that `service` has declared, for example because it is back.
+    pub fn forget(&self, service: &str) {
+        lock(&self.routes).retain(|lost| lost.entry.route.origin.service() != Some(service));
+    }
+
+    /// Counts a request without a route as a failure if a lost route would have taken it.
+    pub fn count_if_lost(&self, request: &Request<'_>) {
+        let routes = lock(&self.routes);
+        let mut entries = routes.iter().rev().map(|lost| &lost.entry);
+        let found = entries.find(|entry| entry.route.matches(request));
+        if let Some(plan) = found.and_then(|entry| entry.attached::<Plan>()) {
+            let text = "the route has disappeared with the last instance of its service";
+            plan.tally
+                .count_failed(Fault::new(FaultKind::NoInstance, text));
+        }
+    }
+
+    /// Forgets the routes whose time is over, and returns the others.
+    fn current(&self) -> Vec<Arc<Entry>> {
+        let mut routes = lock(&self.routes);
+        let now = now();
+        routes.retain(|lost| now < lost.forget_at);
+        routes.iter().map(|lost| lost.entry.clone()).collect()
+    }
+}

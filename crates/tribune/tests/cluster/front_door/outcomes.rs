@@ -1,0 +1,181 @@
+//! Load balancers report what happens to real requests, and any agent can ask about their routes.
+
+use anyhow::ensure;
+
+use super::*;
+
+/// Sends requests until the servers know of a failing activity for `service`, and returns it with
+/// its reporter.
+fn await_failure(server: &Agent, address: SocketAddr, service: &str) -> (Value, Value) {
+    let mut found = None;
+    let waited = wait_until("a reported failure", || {
+        let _ = get(address, &format!("/{service}"));
+        let text = server.get(&format!("/v1/status/activity?service={service}"))?;
+        let list: Value = serde_json::from_str(&text)?;
+        let report = &list["Reports"][0]["Report"];
+        ensure!(report["Activities"][0]["Failing"].is_object(), text);
+        found = Some((report["Reporter"].clone(), report["Activities"][0].clone()));
+        Ok(())
+    });
+    waited.expect("in time");
+    found.expect("a failure")
+}
+
+fn cause(activity: &Value) -> &Value {
+    &activity["LastFailure"]["Failure"]["Cause"]["Code"]
+}
+
+/// Starts a server, and the client agent `edge` with this configuration.
+fn server_and_edge(dir: &std::path::Path, config: &str) -> (Agent, Agent) {
+    let servers = [server(&dir.join("server"))];
+    let edge = AgentCommand::client(program_path(), "edge", &dir.join("edge"), &servers);
+    (start(&servers[0]), start(&edge.config(config)))
+}
+
+#[test]
+fn a_wrong_port_behind_a_front_door_is_explained_on_another_node() {
+    let dir = temp_dir();
+    let address = new_address();
+    let (server, edge) = server_and_edge(dir.path(), &from_tags(address));
+    register(
+        &edge,
+        &definition("shop", free_port(), &["urlprefix-/shop"]),
+    );
+    register(
+        &edge,
+        &definition("web", instance("web"), &["urlprefix-/web"]),
+    );
+    let closed = ["urlprefix-/blog auth=staff"];
+    register(&edge, &definition("blog", free_port(), &closed));
+    await_answer(address, "/web", "web /web");
+
+    let (reporter, activity) = await_failure(&server, address, "shop");
+    assert_eq!(reporter["Node"], "edge");
+    assert_eq!(cause(&activity), "connection-refused");
+
+    let at = format!("-http-addr={}", server.http);
+    for (path, expected_code, expected) in [
+        ("shop", 1, "instance failed: 503"),
+        ("shop", 1, "requests for shop failed"),
+        ("blog", 1, "route failed: 503"),
+        ("web", 0, "instance ok: 200"),
+    ] {
+        let (code, why) = run(&["why", "url", &at, "-try", &format!("http://t/{path}")]);
+        assert!(
+            code == Some(expected_code) && why.contains(expected),
+            "{why}"
+        );
+    }
+    let (code, routes) = run(&["lb", "routes", &at, "-node=edge"]);
+    assert!(code == Some(0) && routes.contains("Node: edge"), "{routes}");
+
+    let text = server.get("/v1/load-balancers/routes?service=blog");
+    let list: Value = serde_json::from_str(&text.expect("the routes")).expect("JSON");
+    let reason = list["FrontDoors"][0]["Routes"][0]["ClosedReason"].as_str();
+    assert!(
+        reason.is_some_and(|reason| reason.contains("staff")),
+        "{list}"
+    );
+
+    let waited = wait_until("the refused tag", || {
+        let problems = server.get("/v1/status/problems")?;
+        ensure!(problems.contains("balancer-tags/blog"), problems);
+        Ok(())
+    });
+    waited.expect("in time");
+    let keys = get(server.http, "/v1/kv/tribune/?keys").expect("a response");
+    assert_eq!(keys, "404", "a current cluster needs no keys for reports");
+}
+
+#[test]
+fn a_plain_balancer_reports_a_missing_service_and_nothing_else() {
+    let dir = temp_dir();
+    let address = new_address();
+    let block = format!(r#"load_balancer {{ service = "shop", listen = "{address}" }}"#);
+    let (server, _edge) = server_and_edge(dir.path(), &block);
+    let (_, activity) = await_failure(&server, address, "shop");
+    assert_eq!(cause(&activity), "no-instance");
+    assert_eq!(activity["Activity"]["Name"], address.to_string());
+    let all = server.get("/v1/status/activity").expect("the reports");
+    assert!(!all.contains("Balancers"), "{all}");
+}
+
+#[test]
+fn a_separate_balancer_reports_through_its_agent_until_it_stops() {
+    let dir = temp_dir();
+    let address = new_address();
+    let (server, edge) = server_and_edge(dir.path(), "");
+    register(
+        &edge,
+        &definition("shop", free_port(), &["urlprefix-/shop"]),
+    );
+    let mut lb = start_lb(
+        edge.http,
+        &["-routes-from-tags", &format!("-listen={address}")],
+    );
+
+    let (reporter, _) = await_failure(&server, address, "shop");
+    assert_eq!(reporter["Kind"], "balancer");
+    assert_eq!(reporter["Node"], "edge");
+    let (code, routes) = run(&["lb", "routes", &format!("-http-addr={}", server.http)]);
+    assert!(
+        code == Some(0) && routes.contains("separate") && routes.contains("urlprefix-/shop"),
+        "{routes}"
+    );
+
+    lb.interrupt().expect("an orderly end");
+    let is_known = || {
+        Ok(server
+            .get("/v1/status/activity")?
+            .contains(&address.to_string()))
+    };
+    wait_until_equal("the report", &false, is_known).expect("its end");
+}
+
+#[test]
+fn a_report_cannot_speak_for_an_agent_or_be_of_any_size() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let path = "/v1/agent/load-balancers/report";
+    let report = |address: &str| {
+        let reporter = json!({ "Kind": "agent", "Node": "other", "ID": "made-up" });
+        json!({ "Reporter": reporter, "Balancers": [{ "Address": address }] }).to_string()
+    };
+    assert!(agent.put(path, &report(&"x".repeat(50_000))).is_err());
+    let waited = wait_until("the report", || {
+        agent.put(path, &report(":80"))?;
+        let list: Value = serde_json::from_str(&agent.get("/v1/status/activity")?)?;
+        let known = list["Reports"].as_array().into_iter().flatten();
+        let mut reporters = known.map(|known| &known["Report"]["Reporter"]);
+        let found = reporters.find(|reporter| reporter["ID"] == "made-up");
+        ensure!(
+            found.is_some_and(|found| found["Kind"] == "balancer" && found["Node"] != "other"),
+            "{list}"
+        );
+        Ok(())
+    });
+    waited.expect("in time");
+}
+
+#[test]
+fn the_debug_log_follows_one_request_through_each_decision() {
+    let address = new_address();
+    let command = AgentCommand::dev(program_path()).config(&from_tags(address));
+    let mut agent = start(&command.arg("-log-level=debug"));
+    let tags = ["urlprefix-/web strip=/web"];
+    register(&agent, &definition("web", instance("web"), &tags));
+    await_answer(
+        address,
+        "/web/a?password=hunter2",
+        "web /a?password=hunter2",
+    );
+    for line in [
+        "a load balancer received a request",
+        "found the route of the request",
+        "sending the request to an instance",
+        "the instance responded",
+        "sending the response to the client",
+    ] {
+        agent.process.wait_for_log(line).expect("a line");
+    }
+    assert!(!agent.process.log().contains("hunter2"));
+}
