@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use tribune_state::level::{LEVEL_HISTORY, Level};
+use tribune_state::level::Level;
 use tribune_state::stamp::Origin;
 use tribune_state::{Outcome, command};
 
@@ -98,9 +98,7 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         }
         if let LeaderWork::Write(_, options) = &mut message.work {
             options.caller = replica.config.acl.for_peer(leader_level, &options.caller);
-            if leader_level < LEVEL_HISTORY {
-                options.note = None;
-            }
+            options.adapt_to(leader_level);
         }
         replica
             .outbox

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
+use tribune_state::level::{LEVEL_HISTORY, LEVEL_OUTCOMES, Level};
 use tribune_state::{Caller, Command, Index, Source, Stamp};
 
 pub use self::error::ClusterError;
@@ -100,6 +101,16 @@ impl Write {
         }
     }
 
+    /// Leaves out what a leader that supports only `level` cannot decode.
+    pub(crate) fn adapt_to(&mut self, level: Level) {
+        if level < LEVEL_HISTORY {
+            self.note = None;
+        }
+        if level < LEVEL_OUTCOMES && self.note.is_some() {
+            self.source = Source::Http;
+        }
+    }
+
     /// Returns the options for a write that a server makes on its own behalf.
     pub fn of_server() -> Write {
         Write {
@@ -130,19 +141,19 @@ enum SentWrite {
     Http,
     Agent,
     WithCaller(Source, Caller),
-    /// A write with a note for the change history of KV keys. The receiver treats it as a write
-    /// from the HTTP API (`Source::Http`).
+    /// A write from the HTTP API (`Source::Http`) with a note for the change history of KV keys.
     WithNote(Caller, Box<WriteNote>),
+    /// A write with a note from any other source. It needs `LEVEL_OUTCOMES`.
+    WithSourceAndNote(Source, Caller, Box<WriteNote>),
 }
 
 impl From<Write> for SentWrite {
     fn from(write: Write) -> SentWrite {
         if let Some(note) = write.note {
-            // The note holds the writer's address and reason, for the change history of KV keys.
-            // `WithNote` does not encode `write.source`, which says where the write came from. The
-            // receiver treats the write as coming from the HTTP API (`Source::Http`), whatever its
-            // real source.
-            return SentWrite::WithNote(write.caller, note);
+            return match write.source {
+                Source::Http => SentWrite::WithNote(write.caller, note),
+                source => SentWrite::WithSourceAndNote(source, write.caller, note),
+            };
         }
         match (write.source, write.caller) {
             (Source::Server, Caller::Anonymous) => SentWrite::Server,
@@ -167,6 +178,11 @@ impl From<SentWrite> for Write {
                 caller,
                 note: Some(note),
                 ..Write::from(Source::Http)
+            },
+            SentWrite::WithSourceAndNote(source, caller, note) => Write {
+                caller,
+                note: Some(note),
+                ..Write::from(source)
             },
         }
     }
@@ -230,4 +246,40 @@ pub enum Consistency {
     Stale,
     /// Answered by the leader after a quorum has confirmed that it is still the leader.
     Consistent,
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::level::LEVEL_ADOPTED_DELETIONS;
+
+    use super::*;
+
+    fn copying_write() -> Write {
+        let note = WriteNote {
+            address: None,
+            reason: "copied from datacenter dc1".to_owned(),
+        };
+        Write {
+            note: Some(Box::new(note)),
+            ..Write::of_server()
+        }
+    }
+
+    #[test]
+    fn a_forwarded_write_with_a_note_keeps_its_source() {
+        let mut write = copying_write();
+        write.adapt_to(LEVEL_OUTCOMES);
+        assert_eq!(Write::from(SentWrite::from(write)), copying_write());
+    }
+
+    #[test]
+    fn an_older_leader_gets_a_write_in_a_form_that_it_knows() {
+        let mut write = copying_write();
+        write.adapt_to(LEVEL_ADOPTED_DELETIONS);
+        assert!(matches!(SentWrite::from(write), SentWrite::WithNote(..)));
+
+        let mut write = copying_write();
+        write.adapt_to(Level(LEVEL_HISTORY.0 - 1));
+        assert!(matches!(SentWrite::from(write), SentWrite::WithCaller(..)));
+    }
 }
