@@ -13,7 +13,10 @@ use tribune_api::messages::REVOCATION_PENDING;
 use tribune_api::operator::copies::{Difference, Differences};
 use tribune_mesh_model::kind;
 use tribune_state::acl::{ANONYMOUS_ID, Access, AclKind, Need, Resource};
-use tribune_state::replication::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
+use tribune_state::replication::{
+    Conflict, ConflictCounts, ConflictKind, CopiedRow, CopyScope, RowId, SourceRelation,
+    UnsettledConflicts,
+};
 use tribune_state::{Permissions, View};
 
 use crate::contents::Contents;
@@ -58,10 +61,8 @@ pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> 
 /// replicates from, and for which an operator must choose a version.
 pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     let stream = view.copies().streams().get(scope)?;
-    let count = conflicts_to_settle(view, scope).count();
-    if count == 0 {
-        return None;
-    }
+    let unsettled = unsettled(view, scope)?;
+    let count = unsettled.count;
 
     let names = conflicts_to_settle(view, scope).map(|(id, conflict)| {
         let (kind, name) = kind_and_name(view, id, conflict);
@@ -79,23 +80,57 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
         "rows differ"
     };
 
-    if !stream.is_foreign {
-        return Some(format!(
+    Some(match unsettled.source {
+        SourceRelation::Related => format!(
             "{count} {differ} from {source}{listed}. This does not hold up other changes. Settle \
              this with `tribune operator copies`"
-        ));
-    }
-    if may_be_promoted_early(view, scope) {
-        return Some(format!(
+        ),
+        SourceRelation::PromotedEarly => format!(
             "{source} was promoted before this one was upgraded, or has lost its data, so only its \
              revocations are copied. {count} {differ}{listed}. See `tribune operator copies`"
-        ));
+        ),
+        SourceRelation::Foreign => format!(
+            "{source} has lost its data, or is another cluster, so only its revocations are \
+             copied. {count} {differ}{listed}. Restore it from a backup, or see \
+             `tribune operator copies`"
+        ),
+    })
+}
+
+/// Counts the rows in `scope` for which an operator must choose a version. Returns `None` if there
+/// are none.
+pub fn unsettled(view: &View, scope: &CopyScope) -> Option<UnsettledConflicts> {
+    let stream = view.copies().streams().get(scope)?;
+    let count = conflicts_to_settle(view, scope).count();
+    if count == 0 {
+        return None;
     }
-    Some(format!(
-        "{source} has lost its data, or is another cluster, so only its revocations are \
-         copied. {count} {differ}{listed}. Restore it from a backup, or see \
-         `tribune operator copies`"
-    ))
+    let source = if !stream.is_foreign {
+        SourceRelation::Related
+    } else if may_be_promoted_early(view, scope) {
+        SourceRelation::PromotedEarly
+    } else {
+        SourceRelation::Foreign
+    };
+    Some(UnsettledConflicts { count, source })
+}
+
+/// Counts the rows that differ in all the copies that this datacenter has of `source`.
+pub fn counts(view: &View, source: &str) -> ConflictCounts {
+    let mut counts = ConflictCounts::default();
+    for (scope, stream) in view.copies().streams() {
+        if !stream.settings.source.eq_ignore_ascii_case(source) {
+            continue;
+        }
+        let to_settle = conflicts_to_settle(view, scope).count();
+        match scope {
+            CopyScope::Access | CopyScope::Policies => counts.access += to_settle,
+            CopyScope::Entries => counts.entries += to_settle,
+            CopyScope::Keys(_) => counts.keys += to_settle,
+        }
+        counts.revocations += pending_revocations(view, scope).count();
+    }
+    counts
 }
 
 fn conflicts_to_settle<'a>(

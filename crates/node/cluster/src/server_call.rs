@@ -27,7 +27,7 @@ use tribune_state::config_entry::EntryKey;
 use tribune_state::mesh_ca::{SharedSettings, Trust};
 use tribune_state::prepared_query::PreparedError;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
-use tribune_state::replication::{Claim, EpochIndex};
+use tribune_state::replication::{Claim, ConflictCounts, EpochIndex};
 use tribune_state::{Index, Key, Secret};
 
 /// A request for work that only a server can do.
@@ -204,6 +204,10 @@ pub enum CopyCall {
         keys: Key,
         write: EpochIndex,
     },
+    /// Asks how many of the rows that the receiving datacenter replicates from `source` differ from
+    /// the originals. Only the copy detects a conflict, but it affects the source too. This call
+    /// needs no token, because the reply contains no names.
+    CountConflicts { source: String },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -229,6 +233,7 @@ pub enum CopyOutcome {
     Promotion(Box<Promotion>),
     Fingerprint(u64),
     Unreached(Vec<Unreached>),
+    ConflictCounts(ConflictCounts),
 }
 
 /// A call about the service mesh: its configuration entries, or its certificate authority.

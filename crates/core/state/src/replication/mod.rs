@@ -11,6 +11,7 @@
 
 mod backup;
 mod change_log;
+mod conflict_summary;
 mod election;
 mod epochs;
 mod find;
@@ -30,6 +31,7 @@ mod write;
 
 pub use self::backup::LineageRow;
 pub(crate) use self::backup::{load_row, rows as backup_rows};
+pub use self::conflict_summary::{ConflictCounts, SourceRelation, UnsettledConflicts};
 pub use self::election::begin_epoch;
 pub use self::epochs::{LEADER_EPOCHS_MAX, UNKNOWN_EPOCH};
 pub(crate) use self::find::{find_row, find_rows};

@@ -19,7 +19,7 @@ use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
 use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
-use tribune_federation::{FederationStatus, Peer, promotion};
+use tribune_federation::{FederationStatus, Peer, differences, promotion};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
 use tribune_state::replication::{Claim, RowId};
@@ -76,6 +76,9 @@ async fn carry_out(
         CopyCall::Unreached(keys) => {
             permissions().await?.require(Resource::Key.read(&keys))?;
             CopyOutcome::Unreached(purge_progress::unreached(server, &keys, &caller).await)
+        }
+        CopyCall::CountConflicts { source } => {
+            CopyOutcome::ConflictCounts(differences::counts(&server.view(), &source))
         }
         CopyCall::Differences => {
             let permissions = permissions().await?;
