@@ -4,10 +4,10 @@
 use tribune_cli_agent::{agent, demo, lb, validate};
 use tribune_cli_base::Command;
 use tribune_cli_base::help::Group;
-use tribune_cli_catalog::{catalog, maint, rtt, services, why_service};
+use tribune_cli_catalog::{catalog, drain, maint, rtt, services, why_service};
 use tribune_cli_cluster::{
-    agent_control, debug, event, members, monitor, operator, recover, setup_and_keys, snapshot,
-    status,
+    agent_control, debug, event, members, monitor, operator, recover, setup_and_keys,
+    snapshot, status,
 };
 use tribune_cli_kv::{lock, session, sync, watch};
 
@@ -206,9 +206,11 @@ pub const COMMANDS: &[Command] = &[
     sync::run::COMMAND,
     services::COMMAND,
     services::DEREGISTER,
+    drain::DRAIN,
     tribune_cli_mesh::exports::EXPORT,
     tribune_cli_mesh::exports::LIST,
     services::REGISTER,
+    drain::UNDRAIN,
     session::COMMAND,
     session::CREATE,
     session::DESTROY,

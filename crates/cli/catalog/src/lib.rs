@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod catalog;
+pub mod drain;
 pub mod maint;
 pub mod rtt;
 pub mod services;

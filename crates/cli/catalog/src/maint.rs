@@ -1,10 +1,13 @@
-//! `maint`: puts the node or one of its services into maintenance, and lists those in maintenance.
+//! `maint`: puts a node or one of its services into maintenance, and lists those in maintenance.
 
+use serde_json::Value;
 use tribune_cli_base::words::HarmlessWords;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::api::health::HealthCheck;
 use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_client::api::visible;
+use tribune_client::{Client, Error, raw};
+use tribune_ordering::Order as _;
 
 pub const COMMAND: Command = Command {
     name: "maint",
@@ -13,14 +16,20 @@ pub const COMMAND: Command = Command {
 Puts this agent's node, or one of its services, into maintenance. The node or
 service then counts as critical, and clients no longer find it. Without
 -enable or -disable, the command lists everything that is in maintenance.
+With -node, the command acts on any node of the agent's datacenter instead.
 
     $ {program} maint -enable -reason=\"disk is being replaced\"
     $ {program} maint -enable -service=web1
     $ {program} maint -disable
+    $ {program} maint -disable -node=c2
 ",
     flags: &[
         Flag::bool("disable", "End maintenance."),
         Flag::bool("enable", "Begin maintenance."),
+        Flag::text(
+            "node",
+            "The name of a node in the agent's datacenter. The default is the agent's own node.",
+        ),
         Flag::text(
             "reason",
             "The reason to show in the maintenance check. Requires -enable.",
@@ -34,6 +43,9 @@ service then counts as critical, and clients no longer find it. Without
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
+
+/// The route that starts and ends maintenance on any node.
+const ANY_NODE_ROUTE: &str = "/v1/node/maintenance/";
 
 /// Enables or disables maintenance mode. Without `-enable` or `-disable`, lists what is in
 /// maintenance. The messages follow Consul's.
@@ -52,38 +64,104 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !enable && !reason.is_empty() {
         return Err(Failure::text("Reason may only be provided with -enable"));
     }
+    let node = flags.text("node");
+    // An empty variable in a script must not make the command act on the agent's own node.
+    if node == Some("") {
+        return Err(Failure::text("-node needs the name of a node"));
+    }
     if !enable && !disable {
         if !service.is_empty() {
             return Err(Failure::text("Service requires either -enable or -disable"));
         }
-        return list(console, flags);
+        return list(console, flags, node);
     }
-    let client = console.client(flags)?;
-    let agent = client.agent();
-    // The two API methods below enable maintenance if `reason` is `Some`, even of an empty string.
-    // They disable it if `reason` is `None`.
-    let reason = enable.then_some(reason);
-    let (target, request) = match service {
-        "" => ("node", agent.maintenance(reason)),
-        id => ("service", agent.service_maintenance(id, reason)),
-    };
-    let verb = if enable { "enabling" } else { "disabling" };
-    console.wait(request, &format!("Error {verb} {target} maintenance"))?;
 
-    let state = if enable { "enabled" } else { "disabled" };
-    let confirmation = match service {
-        "" => format!("Node maintenance is now {state}"),
-        id => format!("Service maintenance is now {state} for {id:?}"),
+    let change = Change {
+        node,
+        service: flags.given("service"),
+        reason: enable.then_some(reason),
     };
-    console.line(&confirmation);
+    let client = console.client(flags)?;
+    let verb = if enable { "enabling" } else { "disabling" };
+    let target = if change.service.is_some() {
+        "service"
+    } else {
+        "node"
+    };
+    let context = format!("Error {verb} {target} maintenance");
+    console.wait(change.send(&client), &context)?;
+    console.line(&change.confirmation());
     Ok(())
 }
 
-fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+/// The start or the end of maintenance.
+struct Change<'a> {
+    /// `None` for the agent's own node.
+    node: Option<&'a str>,
+    /// The id of an instance, or `None` for the whole node.
+    service: Option<&'a str>,
+    /// Maintenance starts if this is `Some`, even of an empty string, and ends if it is `None`.
+    reason: Option<&'a str>,
+}
+
+impl Change<'_> {
+    async fn send(&self, client: &Client) -> Result<(), Error> {
+        let Some(node) = self.node else {
+            let agent = client.agent();
+            return match self.service {
+                None => agent.maintenance(self.reason).await,
+                Some(id) => agent.service_maintenance(id, self.reason).await,
+            };
+        };
+        let mut params = match self.reason {
+            Some(reason) => vec![("enable", "true"), ("reason", reason)],
+            None => vec![("enable", "false")],
+        };
+        params.extend(self.service.map(|id| ("service-id", id)));
+        raw::send_with(client, "PUT", (ANY_NODE_ROUTE, node), &params, &Value::Null).await?;
+        Ok(())
+    }
+
+    fn confirmation(&self) -> String {
+        let state = if self.reason.is_some() {
+            "enabled"
+        } else {
+            "disabled"
+        };
+        let confirmation = match self.service {
+            None => format!("Node maintenance is now {state}"),
+            Some(id) => format!("Service maintenance is now {state} for {id:?}"),
+        };
+        match self.node {
+            None => confirmation,
+            Some(node) => format!("{confirmation} on {node:?}"),
+        }
+    }
+}
+
+/// Lists what is in maintenance on `node`, or on the agent's own node.
+fn list(console: &mut Console, flags: &Parsed, node: Option<&str>) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    let checks = console.wait(client.agent().checks(), "Error getting checks")?;
-    // The checks are sorted by id, which puts the node's maintenance before that of the services.
-    let blocks: Vec<String> = checks.values().filter_map(block).collect();
+    let context = "Error getting checks";
+    let mut checks: Vec<HealthCheck> = match node {
+        None => {
+            let by_id = console.wait(client.agent().checks(), context)?;
+            by_id.into_values().collect()
+        }
+        Some(node) => {
+            // An unknown node has no checks, which would look as if nothing were in maintenance.
+            let registered = console.wait(client.catalog().node(node), context)?;
+            if registered.node.is_none() {
+                return Err(Failure::text(format!(
+                    "The catalog has no node {node:?} that the token may read"
+                )));
+            }
+            console.wait(client.health().node(node), context)?
+        }
+    };
+    // Sorting by id puts the node's maintenance before that of the services.
+    checks.order_by(|one, other| one.check_id.cmp(&other.check_id));
+    let blocks: Vec<String> = checks.iter().filter_map(block).collect();
     console.print(&blocks.concat());
     Ok(())
 }

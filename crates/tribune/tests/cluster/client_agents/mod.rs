@@ -1,6 +1,7 @@
 //! Client agents, which use the servers of a cluster.
 
 pub mod feed;
+mod maintenance;
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
