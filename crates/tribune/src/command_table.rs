@@ -6,7 +6,7 @@ use tribune_cli_base::Command;
 use tribune_cli_base::help::Group;
 use tribune_cli_catalog::{catalog, drain, maint, rtt, services, why_service};
 use tribune_cli_cluster::{
-    agent_control, debug, event, members, monitor, operator, recover, setup_and_keys,
+    agent_control, debug, event, members, monitor, mute, operator, recover, setup_and_keys,
     snapshot, status,
 };
 use tribune_cli_kv::{lock, session, sync, watch};
@@ -225,6 +225,9 @@ pub const COMMANDS: &[Command] = &[
     snapshot::restore::COMMAND,
     snapshot::save::COMMAND,
     status::COMMAND,
+    mute::MUTE,
+    mute::LIST,
+    mute::UNMUTE,
     sync::COMMAND,
     tribune_cli_catalog::sync_kubernetes::COMMAND,
     setup_and_keys::tls::COMMAND,

@@ -8,6 +8,7 @@ pub mod debug;
 pub mod event;
 pub mod members;
 pub mod monitor;
+pub mod mute;
 pub mod operator;
 pub mod recover;
 pub mod setup_and_keys;

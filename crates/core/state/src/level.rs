@@ -123,6 +123,7 @@ pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 pub const LEVEL_ADOPTED_DELETIONS: Level = Level(20);
 
 /// From this version on, the leader collects the agents' reports of outcomes, and tells its time.
+/// Operators can mute problems, and a forwarded write with a note keeps its source.
 pub const LEVEL_OUTCOMES: Level = Level(21);
 
 /// The newest version of the log format that this build of Tribune supports.

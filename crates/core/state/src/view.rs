@@ -140,6 +140,10 @@ impl View {
                 NON_BLOCKING_INDEX,
                 Body::BackupSchedule(self.backup_schedule()),
             ),
+            Query::Mutes => {
+                let rows = self.running_mutes().cloned().collect();
+                (NON_BLOCKING_INDEX, Body::Mutes(rows))
+            }
             Query::TxnBytes(query) => {
                 // Returns the estimated size of the transaction's result in bytes, so that the
                 // caller can reserve memory before it runs the transaction. Operations that cannot
@@ -239,9 +243,11 @@ impl View {
             Query::Catalog(query) => gateways::topics(&self.tables, query),
             Query::Entries(query) => config_entry::topics(&self.tables, query),
             Query::Copies(query) => query.topics(),
-            Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
-                Vec::new()
-            }
+            Query::Txn(_)
+            | Query::TxnBytes(_)
+            | Query::Summary
+            | Query::BackupSchedule
+            | Query::Mutes => Vec::new(),
             // These two kinds of queries cannot be blocking queries, so there is nothing to watch.
             // To learn when the result of a `Query::List` may have changed, a client blocks on
             // `Query::ListIndex` instead.
@@ -484,6 +490,19 @@ impl View {
 
     pub fn mode_row(&self) -> Option<cluster_settings::ModeRow> {
         self.tables.settings.mode
+    }
+
+    /// Iterates over the mutes that are in force at `now_ms`, in milliseconds since 1970.
+    pub fn mutes(&self, now_ms: u64) -> impl Iterator<Item = &cluster_settings::MuteRow> {
+        self.running_mutes()
+            .map(|mute| &**mute)
+            .filter(move |mute| !mute.is_past_end_date(now_ms))
+    }
+
+    /// Iterates over the mutes whose duration had not passed by the last log entry, whatever their
+    /// end dates are.
+    pub fn running_mutes(&self) -> impl Iterator<Item = &Arc<cluster_settings::MuteRow>> {
+        cluster_settings::running_mutes(&self.tables.settings.mutes, &self.tables.system)
     }
 
     /// Iterates over the servers of the cluster in the order of their Raft ids.

@@ -2,6 +2,7 @@
 //! a leader, and have no index.
 
 pub mod activity;
+pub mod mutes;
 pub mod problems;
 
 use std::sync::Arc;

@@ -334,6 +334,7 @@ pub fn rows_bytes(body: &Body) -> usize {
         Body::Acl(rows) => encoded_bytes(rows),
         Body::Entries(rows) => encoded_bytes(rows),
         Body::Copies(rows) => encoded_bytes(rows),
+        Body::Mutes(rows) => encoded_bytes(rows),
         _ => ROW_BYTES,
     }
 }

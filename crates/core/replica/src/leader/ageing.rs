@@ -55,7 +55,13 @@ impl IdleLog {
             // An expired lock delay is removed from the state only when the next log entry is
             // applied. Until then, a server that restarts would load the lock delay from its state
             // and enforce it again. So a log entry is needed soon if any lock delay has expired.
-            Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
+            // Likewise, a mute whose end date came from a wrong clock ends only with an entry.
+            Some(running_ms) => {
+                view.sessions().lock_delays.has_any_ended(running_ms)
+                    || view
+                        .running_mutes()
+                        .any(|mute| mute.has_run_out(running_ms))
+            }
             // `age_clock` measures the cluster's running time from the timestamps of log entries.
             // It pauses at an election, because the wall clocks of two leaders may disagree. While
             // it is paused, stored data does not age, so whatever expires by age is kept for
@@ -76,7 +82,8 @@ impl IdleLog {
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::level::LEVEL_EXPIRY;
+    use tribune_state::cluster_settings::MuteSet;
+    use tribune_state::level::{LEVEL_EXPIRY, LEVEL_OUTCOMES};
     use tribune_state::{Entry, LogIndex, Stamp, Store};
 
     use super::*;
@@ -113,5 +120,27 @@ mod tests {
         assert_eq!(idle_seconds(&store), Some(3600));
         store.skip(LogIndex(2));
         assert_eq!(idle_seconds(&store), Some(5));
+    }
+
+    #[test]
+    fn an_idle_leader_records_the_time_when_a_mute_runs_out() {
+        let mute = MuteSet {
+            id: "node-lost".to_owned(),
+            reason: "known".to_owned(),
+            duration_ms: 60_000,
+        };
+        let commands = [
+            SystemCommand::Level(LEVEL_OUTCOMES),
+            SystemCommand::Mute(Box::new(mute)),
+        ];
+        let mut store = Store::default();
+        for (at, command) in (1..).zip(commands) {
+            store.apply(&Entry {
+                at: LogIndex(at),
+                stamp: Stamp::default(),
+                command: Command::System(command),
+            });
+        }
+        assert_eq!(idle_seconds(&store), Some(60));
     }
 }

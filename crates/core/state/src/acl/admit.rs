@@ -92,6 +92,8 @@ pub fn admit(
             SystemCommand::Autopilot(_)
             | SystemCommand::FeatureGates(_)
             | SystemCommand::Mode(_)
+            | SystemCommand::Mute(_)
+            | SystemCommand::Unmute(_)
             | SystemCommand::Leave { .. },
         )
         | Command::History(HistoryCommand::Limit(..)) => {

@@ -6,6 +6,7 @@ mod autopilot;
 mod feature_gates;
 mod left;
 mod mode;
+mod mutes;
 mod rows;
 
 use std::sync::Arc;
@@ -18,14 +19,20 @@ pub use self::feature_gates::{FeatureGates, FeatureGatesSet, GateSetting, GateSo
 pub(crate) use self::left::LeftServers;
 pub use self::left::{LEFT_SERVERS_MAX, LeaveReason, LeftServer};
 pub use self::mode::{Mode, ModeRow};
+pub use self::mutes::{
+    MUTE_DURATION_MAX, MUTE_ID_BYTES_MAX, MUTE_REASON_BYTES_MAX, MUTES_MAX, MuteError, MuteRow,
+    MuteSet,
+};
+pub(crate) use self::mutes::{Mutes, running as running_mutes};
 pub(crate) use self::rows::Servers;
 pub use self::rows::{Recovery, ServerRow, System};
 use crate::age_clock::AgeClock;
+use crate::authorship::Author;
 use crate::config_entry;
 use crate::event::Event;
 use crate::ids::Index;
 use crate::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, Refusal};
 use crate::store::{Members, Tables, Writer};
 
 /// A command that changes data about the cluster itself, such as its id, servers or settings, or
@@ -59,6 +66,10 @@ pub enum SystemCommand {
     /// Sets whether the cluster accepts writes normally, or is in standby and accepts only restores
     /// from a backup.
     Mode(Mode),
+    /// Mutes a problem of the diagnosis, or a kind of problem.
+    Mute(Box<MuteSet>),
+    /// Ends the mute with this ID.
+    Unmute(String),
 }
 
 /// The cluster's id and servers, as reported to clients of the HTTP API and to other agents.
@@ -102,8 +113,9 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
 ///   `Outcome::Done`. Neither changes the cluster's servers or settings, so neither wakes the
 ///   blocking queries for those.
 /// - `FeatureGates` returns a flag that says whether its check-and-set condition held.
+/// - `Mute` records `author`, and returns `Outcome::Done` or a refusal.
 /// - All others return a flag that says whether anything has changed.
-pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome {
+pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand, author: Author) -> Outcome {
     let system = &mut writer.tables.system;
     let is_changed = match command {
         SystemCommand::ClusterId(id) if system.cluster_id.is_nil() => {
@@ -134,6 +146,14 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
             autopilot::set(&mut writer.tables.settings.autopilot, set, writer.index)
         }
         SystemCommand::Mode(wanted) => set_mode(writer, *wanted),
+        SystemCommand::Mute(set) => {
+            if let Err(error) = mutes::set(&mut writer.tables.settings.mutes, system, set, author) {
+                return Outcome::Refused(Refusal::Invalid(error.to_string()));
+            }
+            announce_change(writer);
+            return Outcome::Done;
+        }
+        SystemCommand::Unmute(id) => mutes::end(&mut writer.tables.settings.mutes, system, id),
         SystemCommand::FeatureGates(set) => {
             let gates = &mut writer.tables.settings.feature_gates;
             let Some(has_changed_gates) = feature_gates::set(gates, set, writer.index) else {

@@ -22,7 +22,7 @@ use crate::age_clock::AgeClock;
 use crate::backup::{self, BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::cluster_settings::{
-    AutopilotRow, FeatureGates, LeftServer, ModeRow, ServerRow, System, SystemCommand,
+    AutopilotRow, FeatureGates, LeftServer, ModeRow, MuteRow, ServerRow, System, SystemCommand,
 };
 use crate::command::Command;
 use crate::config_entry::{self, EntryIndexes, EntryRow};
@@ -256,6 +256,7 @@ pub(crate) enum Record {
     Mode(ModeRow),
     AgeClock(AgeClock),
     CaLedger(Box<CaLedger>),
+    Mute(Arc<MuteRow>),
 }
 
 /// Appends the format mark and an encoded snapshot record to `out`.
@@ -463,6 +464,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
                 .map(Record::Copies),
         ),
         section(settings.mode.map(Record::Mode)),
+        section(settings.mutes.values().cloned().map(Record::Mute)),
     ];
     sections.into_iter().flatten()
 }
@@ -555,6 +557,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             replication::load_record(Arc::make_mut(&mut tables.copies), *record)
         }
         Record::Mode(row) => tables.settings.mode = Some(row),
+        Record::Mute(row) => {
+            tables.settings.mutes.insert(row.id.clone(), row);
+        }
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),

@@ -73,6 +73,9 @@ pub enum Query {
     Trust,
     /// The changes that another datacenter needs in order to replicate data from this one.
     Copies(Box<CopyQuery>),
+    /// The mutes that have not run out. The reader leaves out those that are past their end date,
+    /// because the state has no current date.
+    Mutes,
 }
 
 impl Query {
@@ -95,6 +98,7 @@ impl Query {
                 | Query::TxnBytes(_)
                 | Query::Summary
                 | Query::BackupSchedule
+                | Query::Mutes
                 | Query::List(_)
                 | Query::History(_)
         )
@@ -130,7 +134,7 @@ impl Query {
             }
             Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
             Query::Copies(query) => query.detail == CopyDetail::All,
-            Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => false,
+            Query::Trust | Query::ListIndex(_) | Query::SignOnMethods | Query::Mutes => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
         }
@@ -237,4 +241,6 @@ pub enum Body {
     /// The changed rows, for another datacenter that replicates from this one. This is `None` while
     /// some server of this cluster runs a version of Tribune that is too old to support this query.
     Copies(Option<Box<SourceChanges>>),
+    /// Mutes, in the order of their IDs.
+    Mutes(Vec<std::sync::Arc<cluster_settings::MuteRow>>),
 }

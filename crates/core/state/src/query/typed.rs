@@ -20,7 +20,7 @@ use crate::catalog::{
     Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, Neighbourhood, NodeInfo, NodeRow,
     ServiceRead, ServiceRow,
 };
-use crate::cluster_settings::{AutopilotRow, FeatureGates, SystemInfo};
+use crate::cluster_settings::{AutopilotRow, FeatureGates, MuteRow, SystemInfo};
 use crate::config_entry::{EntryQuery, EntryRow};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
 use crate::history::{
@@ -91,6 +91,7 @@ queries! { Query: body => body;
     ca_roots() = Query::ConnectRoots => Body::ConnectRoots: Vec<Arc<PublicCaRoot>>;
     autopilot() = Query::Autopilot => Body::Autopilot: Option<AutopilotRow>;
     feature_gates() = Query::FeatureGates => Body::FeatureGates: Option<FeatureGates>;
+    mutes() = Query::Mutes => Body::Mutes: Vec<Arc<MuteRow>>;
     backup_schedule() = Query::BackupSchedule => Body::BackupSchedule: Option<Arc<Schedule>>;
     acl(which: AclQuery) = Query::Acl(which) => Body::Acl: Vec<AclRow>;
     own_rules() = Query::Acl(AclQuery::OwnRules) => Body::Rules: Option<TokenRules>;

@@ -612,7 +612,7 @@ fn run_command(
         Command::Catalog(command) => catalog::apply(writer, command),
         Command::Txn(command) => Outcome::Txn(Box::new(txn::apply(writer, &command.ops, answers))),
         Command::Connect(command) => mesh_ca::apply(writer, command),
-        Command::System(command) => cluster_settings::apply(writer, command),
+        Command::System(command) => cluster_settings::apply(writer, command, authorship.author),
         Command::Acl(command) => acl::apply(writer, command),
         Command::Backup(command) => backup::apply(writer, command),
         Command::Coordinate(command) => coordinate::apply(writer, command),

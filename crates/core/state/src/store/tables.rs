@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::age_clock::AgeClock;
 use crate::backup::BackupTables;
-use crate::cluster_settings::{AutopilotRow, FeatureGates, LeftServers, ModeRow, Servers, System};
+use crate::cluster_settings::{
+    AutopilotRow, FeatureGates, LeftServers, ModeRow, Mutes, Servers, System,
+};
 use crate::event::Event;
 use crate::ids::{Index, NodeName};
 use crate::kv::KeyChanges;
@@ -57,6 +59,7 @@ pub(crate) struct OperatorSettings {
     pub autopilot: Option<AutopilotRow>,
     pub feature_gates: Option<FeatureGates>,
     pub mode: Option<ModeRow>,
+    pub mutes: Mutes,
     /// True once this datacenter has copied the tokens and policies of a primary datacenter.
     pub has_acl_copies: bool,
 }

@@ -7,6 +7,7 @@ pub mod datacenter;
 pub mod feature;
 pub mod keys;
 pub mod mode;
+pub mod mute;
 pub mod trends;
 
 use std::collections::BTreeMap;

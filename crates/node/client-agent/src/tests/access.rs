@@ -7,7 +7,7 @@ use tribune_state::acl::*;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{Catalog, CatalogCommand, Deregister, NodeRow, Register};
 use tribune_state::cluster_settings::{
-    AutopilotSet, FeatureGatesSet, GateSource, LeaveReason, SystemCommand,
+    AutopilotSet, FeatureGatesSet, GateSource, LeaveReason, MuteSet, SystemCommand,
 };
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::paged_lists::{List, ListQuery};
@@ -81,6 +81,11 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
         settings: Default::default(),
         cas: Some(Index(9)),
     };
+    let mute = MuteSet {
+        id: "node-lost".to_owned(),
+        reason: "known".to_owned(),
+        duration_ms: 60_000,
+    };
     let gates = FeatureGatesSet {
         gates: [].into(),
         source: GateSource::Operator,
@@ -110,6 +115,14 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
             "write",
         ),
         (Command::System(SystemCommand::Barrier), ""),
+        (
+            Command::System(SystemCommand::Mute(Box::new(mute))),
+            "write",
+        ),
+        (
+            Command::System(SystemCommand::Unmute("node-lost".to_owned())),
+            "write",
+        ),
         (
             Command::System(SystemCommand::Autopilot(Box::new(autopilot))),
             "write",
@@ -186,6 +199,7 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         ),
         (Query::FeatureGates, READERS),
         (Query::BackupSchedule, READERS),
+        (Query::Mutes, READERS),
         (Query::Acl(AclQuery::List(AclKind::Token)), READERS),
         (Query::Acl(AclQuery::OwnToken), VALID),
         (Query::Acl(AclQuery::OwnRules), VALID),
@@ -328,6 +342,6 @@ async fn the_server_decides_on_every_request_of_an_agent() {
             cells += 1;
         }
     }
-    assert_eq!(cells, 504);
+    assert_eq!(cells, 531);
     server.stop().await;
 }

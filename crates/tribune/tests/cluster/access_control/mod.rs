@@ -8,6 +8,7 @@ mod feed;
 mod guards;
 pub mod login;
 mod matrix;
+mod mutes;
 mod refusals;
 mod restore;
 mod rollout;

@@ -2,6 +2,7 @@
 
 pub mod feed;
 mod maintenance;
+mod mutes;
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};

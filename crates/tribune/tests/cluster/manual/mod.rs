@@ -85,6 +85,7 @@ pages! {
     platforms_kubernetes "platforms/kubernetes"
     platforms_kubernetes_sync "platforms/kubernetes-sync": "needs curl"
     platforms_monitoring "platforms/monitoring"
+    platforms_mute "platforms/mute"
     platforms_remembered_state "platforms/remembered-state": "needs curl"
     platforms_status "platforms/status"
     platforms_terraform "platforms/terraform"

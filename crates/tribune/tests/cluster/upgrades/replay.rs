@@ -21,11 +21,12 @@ use crate::{server, start, stop, temp_dir};
 
 /// A program of each level wrote one of these; the first two are the commits 6c502830 and d8d0cdfd.
 /// Each has a whole log, and a snapshot of its end.
-const SAMPLES: [&str; 4] = [
+const SAMPLES: [&str; 5] = [
     "replay-level-17",
     "replay-level-18",
     "replay-level-19",
     "replay-level-20",
+    "replay-level-21",
 ];
 
 #[test]
@@ -46,6 +47,7 @@ fn a_sample_for_replays_is_made() {
     write_late_part(&agent);
     write_catalog(&agent);
     write_locks_and_transactions(&agent);
+    write_mutes(&agent);
     write_pushes_and_a_restore(&agent);
     stop(agent);
 
@@ -180,6 +182,17 @@ fn write_locks_and_transactions(agent: &Agent) {
         send(agent, ROOT, "PUT", "/v1/txn", &refused.to_string()).status,
         409
     );
+}
+
+fn write_mutes(agent: &Agent) {
+    let body = json!({ "Reason": "known", "Duration": "2h" }).to_string();
+    for id in ["node-lost", "service-failing/web", "service-failing/web"] {
+        manage(agent, "PUT", &format!("/v1/status/mute?id={id}"), &body);
+    }
+    // The second request finds no mute, and so has another outcome.
+    for _ in 0..2 {
+        manage(agent, "DELETE", "/v1/status/mute?id=node-lost", "");
+    }
 }
 
 fn write_pushes_and_a_restore(agent: &Agent) {

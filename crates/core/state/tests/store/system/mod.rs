@@ -1,6 +1,7 @@
 //! The list of servers, and the feature gates.
 
 mod mode;
+mod mutes;
 
 use tribune_state::cluster_settings::{
     FeatureGatesSet, GateSource, LeaveReason, ServerRow, SystemCommand,
