@@ -12,6 +12,7 @@
 mod all_datacenters;
 mod lookup;
 pub mod names;
+mod outcomes;
 mod question;
 mod record_finder;
 mod record_sets;
@@ -25,6 +26,7 @@ mod wire;
 
 use std::net::IpAddr;
 
+use tracing::debug;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
@@ -126,6 +128,13 @@ fn respond(
     if let Some(cache) = &mut record_cache
         && let Some(bytes) = cache.answer(&request, limits, source, shuffler)
     {
+        debug!(
+            request = %request.label(source.client),
+            name = %request.name,
+            qtype,
+            token = source.token_origin(),
+            "answered a DNS question from the cache of answers"
+        );
         return (Some(qtype), Response::Answer(bytes));
     }
 

@@ -2,6 +2,7 @@
 //! fetch data from the servers.
 
 use tracing::debug;
+use tribune_reporting::{Cause, Failure};
 use tribune_sorted::SortedSet;
 
 use super::question::{Lookup, local_name};
@@ -11,8 +12,9 @@ use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Name, Reply, TYPE_AXFR, TYPE_IXFR, TYPE_NS, TYPE_SOA,
 };
 use super::{Shuffler, Source, all_datacenters};
+use crate::outcomes::FetchError;
 use crate::record_finder::{Finder, Findings};
-use crate::server_answers::Need;
+use crate::server_answers::{Need, Scope};
 
 /// The result of looking up a request.
 pub enum LookupResult {
@@ -34,9 +36,19 @@ pub enum LookupResult {
     },
 }
 
-/// Looks up the question of a request in the data that `source` has now.
+/// Looks up the question of a request in the data that `source` has now, and counts the
+/// outcome unless data is missing.
 pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> LookupResult {
     let local = local_name(&request.name, &source.config);
+    debug!(
+        request = %request.label(source.client),
+        name = %request.name,
+        qtype = request.qtype,
+        lookup = ?local.as_ref().map(|local| &local.lookup),
+        token = source.token_origin(),
+        has_leader = !source.is_stale,
+        "looking up a DNS question"
+    );
     let is_zone_transfer = [TYPE_AXFR, TYPE_IXFR].contains(&request.qtype);
     let has_recursors = !source.config.network.recursors.is_empty();
     if ![CLASS_IN, CLASS_ANY].contains(&request.class) {
@@ -47,6 +59,11 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         // the recursors if there are any, and refuse it otherwise. A zone transfer is not an
         // ordinary lookup, so it is refused in either case.
         let is_forwarded = has_recursors && !is_zone_transfer;
+        debug!(
+            request = %request.label(source.client),
+            is_forwarded,
+            "the name in a DNS question is outside the agent's domain"
+        );
         return if is_forwarded {
             LookupResult::Forward(None)
         } else {
@@ -63,8 +80,8 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if !is_remote && let Some(outdated) = source.outdated {
-        debug!(name = ?dotted(&request.name), reason = outdated.reason(), "a DNS query failed");
-        return LookupResult::Reply(failure());
+        let failure = source.outcomes.failure_of_outdated(outdated);
+        return LookupResult::Reply(fail(request, &local.lookup, &failure, source));
     }
 
     let (mut reply, findings) = Finder::find(request, &local, source, shuffler);
@@ -74,15 +91,21 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         has_failed,
         outside: outside_cname_target,
         basis: cache_source,
+        selection,
     } = findings;
     if !needs.is_empty() {
+        debug!(
+            request = %request.label(source.client),
+            ?needs,
+            "asking the servers, because the agent lacks the data for a DNS answer"
+        );
         return LookupResult::Missing {
             needs,
             is_optional: false,
         };
     }
     if has_failed {
-        reply = failure();
+        reply = fail(request, &local.lookup, &why_failed(source), source);
         note_unanswered_datacenters(&mut reply, request, source);
         return LookupResult::Reply(reply);
     }
@@ -94,7 +117,17 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     }
 
     note_unanswered_datacenters(&mut reply, request, source);
-    if let Some(cache_source) = cache_source {
+    debug!(
+        request = %request.label(source.client),
+        code = ?reply.code,
+        records = reply.answers.len(),
+        is_from_memory = source.fetched.rows.is_empty() && source.fetched.executions.is_empty(),
+        "answered a DNS question"
+    );
+    let outcomes = &source.outcomes;
+    let tracker = outcomes.count_answer(request, &local.lookup, selection, source);
+    if let Some(mut cache_source) = cache_source {
+        cache_source.tracker = tracker;
         return LookupResult::Instances(reply, cache_source);
     }
     if has_recursors {
@@ -117,13 +150,30 @@ fn note_unanswered_datacenters(reply: &mut Reply, request: &Request, source: &So
     }
 }
 
-/// Formats a name for the log.
-fn dotted(name: &Name) -> String {
-    let labels: Vec<_> = name.labels().map(String::from_utf8_lossy).collect();
-    labels.join(".")
+/// Describes why a lookup could not get the data that it needs.
+fn why_failed(source: &Source) -> Failure {
+    if let Some(failure) = &source.fetched.failure {
+        return Failure::clone(failure);
+    }
+    if let Some(datacenter) = source.fetched.unanswered.first() {
+        let error = FetchError::Unanswered(datacenter.clone());
+        return source.outcomes.failure_of_fetch(&Scope::All, &error);
+    }
+    match source.outdated {
+        Some(outdated) => source.outcomes.failure_of_outdated(outdated),
+        None => Failure::new(Cause::Unknown, &"a server has sent an unexpected answer"),
+    }
 }
 
-fn failure() -> Reply {
+/// Counts a failed lookup, and returns the reply SERVFAIL.
+fn fail(request: &Request, lookup: &Lookup, failure: &Failure, source: &Source) -> Reply {
+    debug!(
+        request = %request.label(source.client),
+        name = %request.name,
+        reason = failure.error,
+        "a DNS query failed"
+    );
+    source.outcomes.count_failure(request, lookup, failure);
     Reply {
         is_authoritative: false,
         ..Reply::empty(Code::ServFail)

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::BufMut as _;
 use tribune_config::RuntimeConfig;
+use tribune_reporting::Tracker;
 use tribune_state::cache::Cache;
 use tribune_state::{Caller, Index, Query};
 
@@ -50,6 +51,8 @@ pub struct AnswerSource {
     /// For each instance, the position of its record among the answers. Instances with the same
     /// address share a record.
     pub instances: Vec<usize>,
+    /// Counts the service's lookups, so that an answer from the cache need not search for it.
+    pub tracker: Option<Tracker>,
 }
 
 /// All records for one question, with the inputs from which they were computed.
@@ -120,7 +123,11 @@ impl RecordSets {
                 return None;
             }
             let drawn = set.draw(limits.answers_max, shuffler);
-            set.encode(request, limits, &drawn)
+            let answer = set.encode(request, limits, &drawn)?;
+            if let Some(tracker) = &set.computed_from.tracker {
+                tracker.succeeded();
+            }
+            Some(answer)
         })
     }
 

@@ -39,6 +39,16 @@ pub struct Request {
     pub edns: Option<Edns>,
 }
 
+impl Request {
+    /// Identifies the request in the log, by its client's address and the id that the client chose.
+    pub fn label(&self, client: Option<IpAddr>) -> String {
+        match client {
+            Some(client) => format!("{}#{}", client.to_canonical(), self.id),
+            None => format!("#{}", self.id),
+        }
+    }
+}
+
 /// The extensions (EDNS) of a request.
 #[derive(Clone, Debug)]
 pub struct Edns {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tribune_auth::agent_tokens::AgentAccess;
@@ -23,6 +23,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
 use tribune_config::RuntimeConfig;
 use tribune_metrics::{Counter, Registry, Sample};
 use tribune_os::clock::unix_time;
+use tribune_reporting::{Cause, Failure, Outcomes};
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, Query};
 
@@ -33,6 +34,8 @@ use super::{
     Forward, Forwarder, MissingData, Response, Shuffler, Source, Transport, all_datacenters,
     respond,
 };
+use crate::outcomes::{EmptyAnswer, FetchError, LookupOutcomes};
+use crate::question::local_name;
 use crate::record_finder::zones::CallerZones;
 use crate::server_answers::{Fetched, Need, Scope};
 
@@ -72,10 +75,12 @@ pub struct Responder {
     domain_query_times: Sample,
     ptr_query_times: Sample,
     stale_answers: Counter,
+    pub outcomes: Arc<LookupOutcomes>,
 }
 
 impl Responder {
-    /// Creates a responder, and registers its metrics in `registry`.
+    /// Creates a responder, and registers its metrics in `registry`. Also returns the queue for
+    /// [`LookupOutcomes::explain_empty_answers`].
     ///
     /// Source: Consul 2.1 documentation, "Agent telemetry reference".
     pub fn new(
@@ -83,14 +88,16 @@ impl Responder {
         access: Arc<AgentAccess>,
         config: watch::Receiver<Arc<RuntimeConfig>>,
         registry: &Registry,
-    ) -> Responder {
+        outcomes: &Outcomes,
+    ) -> (Responder, mpsc::Receiver<EmptyAnswer>) {
         let node = config.borrow().node.name.clone();
-        Responder {
+        let (lookups, empty_answers) = LookupOutcomes::new(outcomes, cluster.clone());
+        let responder = Responder {
             cluster,
             federation: None,
             access,
             config,
-            forwarder: Arc::default(),
+            forwarder: Arc::new(Forwarder::new(outcomes)),
             zones: Arc::default(),
             connections: ClientSlots::new(CONNECTIONS_MAX, NO_EVICTION_DELAY),
             local_waiters: ClientSlots::new(WAITING_REQUESTS_MAX, NO_EVICTION_DELAY),
@@ -98,7 +105,9 @@ impl Responder {
             domain_query_times: registry.sample("dns.domain_query", vec![("node", node.clone())]),
             ptr_query_times: registry.sample("dns.ptr_query", vec![("node", node)]),
             stale_answers: registry.counter("dns.stale_queries", Vec::new()),
-        }
+            outcomes: lookups,
+        };
+        (responder, empty_answers)
     }
 
     /// Captures the current data, token and configuration for answering requests.
@@ -128,6 +137,7 @@ impl Responder {
             outdated,
             config,
             unix_s,
+            outcomes: self.outcomes.clone(),
         }
     }
 
@@ -215,7 +225,11 @@ impl Responder {
             let fetch = |need| self.fetch(need, subnet.unwrap_or(client), deadline);
             let fetches = join_all(needs.into_iter().map(fetch));
             // If a newer request takes this one's slot, no answer is sent.
-            for result in slot.ended.run_until_cancelled(fetches).await? {
+            let Some(results) = slot.ended.run_until_cancelled(fetches).await else {
+                self.count_dropped(&bytes, client);
+                return None;
+            };
+            for result in results {
                 fetched.add(result);
             }
 
@@ -235,6 +249,21 @@ impl Responder {
         Some(response)
     }
 
+    /// Counts a request that gets no answer, because too many others wait for the servers.
+    fn count_dropped(&self, packet: &[u8], client: IpAddr) {
+        let Ok(request) = crate::request::parse(packet) else {
+            return;
+        };
+        let reason = "too many questions are waiting for the servers";
+        tracing::debug!(request = %request.label(Some(client)), reason, "dropped a DNS question");
+        let local = local_name(&request.name, &self.config.borrow());
+        if let Some(local) = local {
+            let failure = Failure::new(Cause::Overloaded, &reason);
+            self.outcomes
+                .count_failure(&request, &local.lookup, &failure);
+        }
+    }
+
     /// Fetches one thing that a DNS lookup needs from the servers, such as catalog rows or the
     /// result of a prepared query. Gives up at `deadline`.
     async fn fetch(&self, need: Need, client: IpAddr, deadline: tokio::time::Instant) -> Fetched {
@@ -250,19 +279,35 @@ impl Responder {
             }
             Need::Rows(scope, query) => {
                 let answer = timeout_at(deadline, self.fetch_rows(&scope, &query)).await;
-                // A timeout is stored like a failed query: without a body.
-                let (body, unanswered) = answer.unwrap_or_default();
-                fetched.unanswered.extend(unanswered);
+                let body = match answer.unwrap_or(Err(FetchError::TimedOut)) {
+                    Ok((body, unanswered)) => {
+                        fetched.unanswered.extend(unanswered);
+                        body
+                    }
+                    Err(error) => {
+                        fetched.failure = Some(self.failure(&scope, &error));
+                        None
+                    }
+                };
                 fetched.rows.push((scope, *query, body));
             }
             Need::Execution(scope, name) => {
                 let found = timeout_at(deadline, self.execute(&scope, &name, client)).await;
-                // A timeout is stored like a failed call: as `None`.
-                let execution = found.ok().flatten().map(Arc::new);
+                let execution = match found.unwrap_or(Err(FetchError::TimedOut)) {
+                    Ok(execution) => Some(Arc::new(execution)),
+                    Err(error) => {
+                        fetched.failure = Some(self.failure(&scope, &error));
+                        None
+                    }
+                };
                 fetched.executions.insert((scope, name), execution);
             }
         }
         fetched
+    }
+
+    fn failure(&self, scope: &Scope, error: &FetchError) -> Box<Failure> {
+        Box::new(self.outcomes.failure_of_fetch(scope, error))
     }
 
     /// Resolves the datacenter label of a name. Returns `None` if there is no such datacenter.
@@ -277,24 +322,27 @@ impl Responder {
         }
     }
 
-    /// Returns a handle for querying the datacenter that `scope` selects, or `None` if that
+    /// Returns a handle for querying the datacenter that `scope` selects. Fails if that
     /// datacenter is unknown or unreachable.
-    async fn cluster(&self, scope: &Scope) -> Option<Arc<dyn Cluster>> {
-        match scope {
-            Scope::Remote(name) => self.federation.as_ref()?.cluster(name).await.ok(),
-            Scope::Home | Scope::All => Some(self.cluster.clone()),
+    async fn cluster(&self, scope: &Scope) -> Result<Arc<dyn Cluster>, ClusterError> {
+        match (scope, &self.federation) {
+            (Scope::Remote(name), Some(federation)) => federation.cluster(name).await,
+            (Scope::Remote(_), None) => Err(ClusterError::NoPathToDatacenter),
+            (Scope::Home | Scope::All, _) => Ok(self.cluster.clone()),
         }
     }
 
-    /// Runs a query in `scope`. Returns its rows, or `None` if it has failed, and the datacenters
-    /// that are missing from the rows.
-    async fn fetch_rows(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
+    /// Runs a query in `scope`. Returns its rows, and the datacenters that are missing from them.
+    /// There are no rows if all datacenters were asked and none has answered.
+    async fn fetch_rows(
+        &self,
+        scope: &Scope,
+        query: &Query,
+    ) -> Result<(Option<Body>, Vec<String>), FetchError> {
         if let (Scope::All, Some(federation)) = (scope, &self.federation) {
-            return all_datacenters::ask(federation, &self.source(), query).await;
+            return Ok(all_datacenters::ask(federation, &self.source(), query).await);
         }
-        let Some(cluster) = self.cluster(scope).await else {
-            return (None, Vec::new());
-        };
+        let cluster = self.cluster(scope).await?;
         // Another datacenter may not know this agent's DNS token. In that case, `or_anonymous`
         // repeats the query without a token.
         let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
@@ -307,17 +355,20 @@ impl Responder {
                 .map(SharedAnswer::with_wan_addresses),
             _ => or_anonymous(&caller, ask).await,
         };
-        let body = answer.ok().map(|shared| shared.answer().body.clone());
-        (body, Vec::new())
+        Ok((Some(answer?.answer().body.clone()), Vec::new()))
     }
 
-    /// Runs a prepared query on a server. Returns `None` if the call has failed, and an empty
-    /// `Execution` if there are no instances.
-    async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
+    /// Runs a prepared query on a server. Returns an empty `Execution` if there are no instances.
+    async fn execute(
+        &self,
+        scope: &Scope,
+        name: &str,
+        client: IpAddr,
+    ) -> Result<Execution, FetchError> {
         // A prepared query belongs to one datacenter. A name that asks all datacenters, such as
         // `web.query.all.consul`, therefore finds no instances.
         if *scope == Scope::All {
-            return Some(Execution::default());
+            return Ok(Execution::default());
         }
         let cluster = self.cluster(scope).await?;
         let config = self.config.borrow().clone();
@@ -363,29 +414,27 @@ impl Responder {
     }
 }
 
-/// Converts a server's reply to a prepared query into its result, or `None` for a failure.
-fn execution_of(outcome: Result<CallOutcome, ClusterError>) -> Option<Execution> {
+/// Converts a server's reply to a prepared query into its result.
+fn execution_of(outcome: Result<CallOutcome, ClusterError>) -> Result<Execution, FetchError> {
     match outcome {
         // This reply also lists the datacenters that the prepared query has asked. `index` is
         // `None` for one that did not respond. That datacenter may have instances, so an empty
         // result then counts as a failure.
         Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
-            let has_unanswered_target = dependencies
-                .targets
-                .iter()
-                .any(|(_, index)| index.is_none());
-            if has_unanswered_target && found.instances.is_empty() {
-                None
-            } else {
-                Some(found)
+            let mut targets = dependencies.targets.into_iter();
+            match targets.find(|(_, index)| index.is_none()) {
+                Some((target, _)) if found.instances.is_empty() => {
+                    Err(FetchError::Unanswered(target.datacenter))
+                }
+                _ => Ok(found),
             }
         }
-        Ok(CallOutcome::Executed(Ok(found))) => Some(found),
+        Ok(CallOutcome::Executed(Ok(found))) => Ok(found),
         // The remaining `Ok` values say that the prepared query is unknown or invalid.
         // `UnknownRequest` means that the server is too old even for `Execute`. In both cases,
         // answer that there are no instances.
-        Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
-        Err(_) => None,
+        Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Execution::default()),
+        Err(error) => Err(error.into()),
     }
 }
 

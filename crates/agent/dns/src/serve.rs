@@ -32,7 +32,7 @@ use tribune_config::RuntimeConfig;
 use tribune_metrics::Registry;
 use tribune_os::net::tcp::is_client_gone;
 use tribune_os::net::udp::AnsweringSocket;
-use tribune_reporting::Outcomes;
+use tribune_reporting::{Outcomes, cause_of_io};
 
 use super::record_sets::RecordSets;
 use super::responder::{Responder, UnansweredRequest};
@@ -62,14 +62,24 @@ pub async fn open(
     config: Arc<RuntimeConfig>,
     (cluster, federation): (Arc<dyn Cluster>, Arc<Federation>),
     access: Arc<AgentAccess>,
-    (registry, _outcomes): (&Registry, &Outcomes),
+    (registry, outcomes): (&Registry, &Outcomes),
     shutdown: &CancellationToken,
     (threads, tasks): (&Handle, &mut JoinSet<()>),
 ) -> Result<watch::Sender<Arc<RuntimeConfig>>, Failure> {
     names::warn_of_node(&config.node.name);
     let (sender, receiver) = watch::channel(config.clone());
-    let mut responder = Responder::new(cluster, access, receiver, registry);
+    let (mut responder, empty_answers) =
+        Responder::new(cluster, access, receiver, registry, outcomes);
     responder.federation = Some(federation);
+    let lookups = responder.outcomes.clone();
+    let explaining = async move { lookups.explain_empty_answers(empty_answers).await };
+    let ending = shutdown.clone();
+    tasks.spawn_on(
+        boxed(async move {
+            ending.run_until_cancelled(explaining).await;
+        }),
+        threads,
+    );
     for address in &config.network.dns {
         let open = async || bind_on(threads, *address).await;
         // If the address is in use, retry for a while: an earlier agent may still be exiting.
@@ -136,6 +146,11 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
             Ok(packets) => packets,
             Err(error) => {
                 warn!(%error, "cannot receive DNS queries over UDP: the agent will retry");
+                let text = format!("cannot receive DNS queries over UDP: {error}");
+                responder
+                    .outcomes
+                    .sockets
+                    .failed(cause_of_io(&error), &text);
                 tokio::time::sleep(ERROR_PAUSE).await;
                 continue;
             }
@@ -205,6 +220,8 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
                 Err(error) if is_client_gone(&error) => {}
                 Err(error) => {
                     warn!(%error, "cannot accept DNS connections over TCP: the agent will retry");
+                    let text = format!("cannot accept DNS connections over TCP: {error}");
+                    responder.outcomes.sockets.failed(cause_of_io(&error), &text);
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             },

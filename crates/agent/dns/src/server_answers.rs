@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_reporting::Failure;
 use tribune_sorted::SortedMap;
 use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Query};
@@ -52,6 +53,8 @@ pub struct Fetched {
     pub executions: SortedMap<(Scope, String), Option<Arc<Execution>>>,
     /// The datacenters that did not answer a query to all datacenters ([`Scope::All`]).
     pub unanswered: BTreeSet<String>,
+    /// Why the first of the failed fetches has failed.
+    pub failure: Option<Box<Failure>>,
 }
 
 impl Fetched {
@@ -69,5 +72,6 @@ impl Fetched {
         self.rows.extend(more.rows);
         self.executions.extend(more.executions);
         self.unanswered.extend(more.unanswered);
+        self.failure = self.failure.take().or(more.failure);
     }
 }

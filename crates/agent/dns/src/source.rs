@@ -7,6 +7,7 @@ use std::time::Duration;
 use tribune_cluster::Memory;
 use tribune_config::RuntimeConfig;
 
+use crate::outcomes::LookupOutcomes;
 use crate::record_finder::zones::CallerZones;
 use crate::server_answers::Fetched;
 
@@ -32,9 +33,19 @@ pub struct Source {
     pub config: Arc<RuntimeConfig>,
     /// The serial number of the SOA record: the time in seconds since 1970.
     pub unix_s: u32,
+    pub outcomes: Arc<LookupOutcomes>,
 }
 
 impl Source {
+    /// Says in the log which token the lookup uses, without revealing it.
+    pub fn token_origin(&self) -> &'static str {
+        if self.caller.is_anonymous() {
+            "anonymous"
+        } else {
+            "the agent's dns or default token"
+        }
+    }
+
     /// How long resolvers may cache answers about nodes.
     pub fn node_ttl_s(&self) -> u32 {
         seconds(self.config.dns.node_ttl)

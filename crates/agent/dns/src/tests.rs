@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tribune_cluster::NoMemory;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_metrics::Registry;
+use tribune_reporting::Outcomes;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, Weights as DnsWeights,
 };
@@ -24,6 +25,7 @@ use super::responder::Responder;
 use super::serve::bind;
 use super::source::Outdated;
 use super::*;
+use crate::outcomes::LookupOutcomes;
 use crate::server_answers::Scope;
 
 const BASIC: &str = include_str!("../../../tribune/tests/compat/transcripts/dns/basic.txt");
@@ -310,6 +312,7 @@ pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
         outdated: None,
         config,
         unix_s: SERIAL,
+        outcomes: LookupOutcomes::new(&Outcomes::default(), Arc::new(MemoryCluster::new())).0,
     }
 }
 
@@ -888,7 +891,14 @@ fn responder(registry: &Registry, has_leader: bool, hcl: &str) -> Responder {
     let mut cluster = MemoryCluster::of(small_world());
     cluster.has_leader = has_leader;
     let config = tokio::sync::watch::channel(config(hcl)).1;
-    Responder::new(Arc::new(cluster), Arc::default(), config, registry)
+    Responder::new(
+        Arc::new(cluster),
+        Arc::default(),
+        config,
+        registry,
+        &Outcomes::default(),
+    )
+    .0
 }
 
 async fn serve_with(
@@ -957,7 +967,13 @@ async fn an_agent_without_the_data_asks_the_cluster() {
     let mut cluster = MemoryCluster::of(small_world());
     cluster.has_memory = false;
     let config = tokio::sync::watch::channel(config("")).1;
-    let responder = Responder::new(Arc::new(cluster), Arc::default(), config, &Registry::new());
+    let (responder, _) = Responder::new(
+        Arc::new(cluster),
+        Arc::default(),
+        config,
+        &Registry::new(),
+        &Outcomes::default(),
+    );
     let (address, shutdown, task) = serve_with(responder).await;
     let udp = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let mut tcp = tokio::net::TcpStream::connect(address).await.unwrap();

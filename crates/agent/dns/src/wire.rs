@@ -84,6 +84,17 @@ const EXTENDED_CODE_SHIFT: u32 = 24;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name(Vec<u8>);
 
+/// Joins the labels with dots. A client chooses their bytes, so unprintable ones are escaped.
+impl std::fmt::Display for Name {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (position, label) in self.labels().enumerate() {
+            let separator = if position == 0 { "" } else { "." };
+            write!(out, "{separator}{}", label.escape_ascii())?;
+        }
+        Ok(())
+    }
+}
+
 impl Name {
     /// Parses a dotted name. Returns `None` if a label is empty, or a label or the name is too
     /// long.

@@ -184,7 +184,17 @@ pub trait Upkeep {
     fn set_limits(&self, _limits: &ClusterLimits) {}
 }
 
+/// An idle client agent hears from its server every five seconds, so a longer silence is an outage.
+const SERVER_SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(6);
+
 impl dyn Cluster {
+    /// True on a client agent that has no connection to a server, or whose server has gone silent.
+    /// Its requests then fail with [`ClusterError::NoLeader`], although there may be a leader.
+    pub fn reaches_no_server(&self) -> bool {
+        self.server_silence()
+            .is_some_and(|silence| silence > SERVER_SILENCE_MAX || self.current_server().is_none())
+    }
+
     /// Runs a query with [`Cluster::ask`], and returns its rows with their concrete type.
     ///
     /// # Errors

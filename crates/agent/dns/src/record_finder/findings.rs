@@ -2,6 +2,7 @@
 
 use tribune_sorted::SortedSet;
 
+use crate::outcomes::Selection;
 use crate::record_sets::AnswerSource;
 use crate::server_answers::Need;
 use crate::wire::Name;
@@ -28,4 +29,6 @@ pub struct Findings {
     /// The cache can watch only one service of this datacenter for each reply. If the reply depends
     /// on anything else, this is `None`, and the reply is not cached.
     pub basis: Option<AnswerSource>,
+    /// What the lookup has found for the service in the question, if the question names one.
+    pub selection: Option<Selection>,
 }

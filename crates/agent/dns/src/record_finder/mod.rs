@@ -22,6 +22,7 @@ use std::mem::{replace, take};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use tracing::debug;
 use tribune_state::catalog::{
     Catalog, CheckStatus, Consumer, Instance, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
     is_in_maintenance, panic_threshold, wan_address,
@@ -32,6 +33,7 @@ use tribune_state::{Body, Index, NodeName, Query, ServiceName};
 
 use self::addresses::{Host, address_data, address_of, has_address};
 pub use self::findings::Findings;
+use crate::outcomes::{Instances, Selection};
 use crate::question::{LocalName, Lookup, address_label, in_datacenter, local_name};
 use crate::record_sets::AnswerSource;
 use crate::request::Request;
@@ -76,6 +78,8 @@ pub struct Finder<'a> {
     /// For each instance, the position of its record among the answers, before those are cut to
     /// their limit. Instances with the same record share a position.
     record_positions: Vec<usize>,
+    /// How many instances the last read of a service has returned, including the unhealthy ones.
+    registered_count: usize,
     /// What the lookup has learned besides the records. `has_failed` is set when data that the
     /// reply needs could not be fetched. A failure to resolve a CNAME target does not count if
     /// another target is tried next. Nor does a failure to resolve the target of an SRV record,
@@ -109,6 +113,7 @@ impl Finder<'_> {
             is_for_subnet: false,
             service_read: None,
             record_positions: Vec::new(),
+            registered_count: 0,
             findings: Findings::default(),
         };
         let reply = match request.qtype {
@@ -130,6 +135,7 @@ impl Finder<'_> {
                 query,
                 index,
                 instances: finder.record_positions,
+                tracker: None,
             });
         }
         let reply = Reply {
@@ -159,11 +165,22 @@ impl Finder<'_> {
         match lookup {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
                 let (mut instances, ttl_s) = self.instances_of(lookup);
+                let healthy_count = instances.len();
+                self.findings.selection = self.selection(lookup, healthy_count);
                 if matches!(lookup, Lookup::Service { .. }) && self.scope == Scope::Home {
                     if let Err(need) = zones::keep_nearest(&mut instances, request, self.source) {
                         self.findings.needs.insert(need);
                     }
                     self.is_for_subnet = self.source.config.dns.prefers_zone;
+                }
+                if self.findings.needs.is_empty() && !self.findings.has_failed {
+                    debug!(
+                        request = %request.label(self.source.client),
+                        readable = self.registered_count,
+                        healthy = healthy_count,
+                        nearest = instances.len(),
+                        "selected the instances for a DNS answer"
+                    );
                 }
                 self.instances_reply(request, &instances, ttl_s)
             }
@@ -206,6 +223,37 @@ impl Finder<'_> {
             }
             Lookup::Unknown => self.negative_reply(Code::NxDomain),
         }
+    }
+
+    /// Classifies what `instances_of` has just found for `lookup`. Returns `None` for a prepared
+    /// query that does not exist, or that belongs to another datacenter.
+    fn selection(&self, lookup: &Lookup, healthy_count: usize) -> Option<Selection> {
+        let (service, if_none_is_read) = match lookup {
+            Lookup::Service {
+                service,
+                tag: None,
+                connect: false,
+            } => (service.to_string(), Instances::Absent),
+            Lookup::Service { service, .. } | Lookup::Ingress(service) => {
+                (service.to_string(), Instances::NoneSelected)
+            }
+            Lookup::Prepared(name) => {
+                let executions = &self.source.fetched.executions;
+                let found = executions.get(&(Scope::Home, name.clone()))?.as_ref()?;
+                let is_filtered = found.is_filtered;
+                let service = found.service.to_lowercase();
+                (service, Instances::NoneInQuery { is_filtered })
+            }
+            _ => return None,
+        };
+        let instances = if healthy_count > 0 {
+            Instances::Usable
+        } else if self.registered_count > 0 {
+            Instances::Unhealthy
+        } else {
+            if_none_is_read
+        };
+        (!service.is_empty()).then_some(Selection { service, instances })
     }
 
     /// Makes this DNS lookup read from the datacenter `label` from here on. Returns false if that
@@ -366,6 +414,7 @@ impl Finder<'_> {
                     ..ServiceRead::default()
                 };
                 let gateways = self.ask(query::ingress(read));
+                self.registered_count = gateways.len();
                 let instances = gateways
                     .iter()
                     .map(Instance::status)
@@ -399,6 +448,7 @@ impl Finder<'_> {
         // A prepared query may sort its instances by their distance from the DNS client. So mark
         // the reply as one that depends on the client's subnet.
         self.is_for_subnet = true;
+        self.registered_count = found.instances.len();
         self.scope = if self.is_home(&found.datacenter) {
             Scope::Home
         } else {
@@ -435,6 +485,7 @@ impl Finder<'_> {
         };
         self.service_read = index.map(|index| (query, index));
         let statuses = self.ask(typed);
+        self.registered_count = statuses.len();
         let mut instances = self.without_failing(statuses, read);
         self.shuffler.shuffle(&mut instances);
         instances

@@ -20,6 +20,7 @@ use tracing::{debug, info, warn};
 use tribune_base::client_slots::ClientSlots;
 use tribune_base::entropy::random_u64;
 use tribune_config::RuntimeConfig;
+use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Tracker, cause_of_io};
 
 use super::request::Request;
 use super::wire::{
@@ -48,6 +49,8 @@ const ANSWER_LIMIT_AFTER_CNAME: usize = 5;
 const CODE_NO_ERROR: u16 = 0;
 /// The response code which says that the name does not exist.
 const CODE_NX_DOMAIN: u16 = 3;
+/// The response code of a server that does not resolve names for this client.
+const CODE_REFUSED: u16 = 5;
 
 /// A question to a recursor.
 #[derive(Clone, Copy)]
@@ -85,19 +88,21 @@ pub struct Forwarder {
     slots: Arc<ClientSlots>,
     /// True if no recursor answered the last question. An outage is logged only when this changes.
     is_failing: AtomicBool,
+    /// Counts a success whenever a recursor answers. Even SERVFAIL is one, because a recursor sends
+    /// that for any domain whose own name servers are broken.
+    tracker: Tracker,
 }
 
-impl Default for Forwarder {
-    fn default() -> Forwarder {
+impl Forwarder {
+    pub fn new(outcomes: &Outcomes) -> Forwarder {
         let slots = ClientSlots::new(FORWARDS_MAX, FORWARD_TIME_MIN);
         Forwarder {
             slots,
             is_failing: AtomicBool::new(false),
+            tracker: outcomes.tracker(Activity::of(Part::DnsForwarding)),
         }
     }
-}
 
-impl Forwarder {
     /// Asks the recursors, and returns the answer for the client.
     pub async fn answer(
         &self,
@@ -117,7 +122,17 @@ impl Forwarder {
         let answer = slot
             .ended
             .run_until_cancelled(self.resolve(&request, limits, alias, config));
-        answer.await.unwrap_or_else(|| failed(&request, limits))
+        let answer = answer.await.unwrap_or_else(|| {
+            let error = "too many questions are waiting for the recursors";
+            self.tracker.failed(Cause::Overloaded, &error);
+            failed(&request, limits)
+        });
+        debug!(
+            request = %request.label(Some(client)),
+            code = code(&answer),
+            "answered a DNS question through the recursors"
+        );
+        answer
     }
 
     /// Forwards the client's question to the recursors as it is, if `alias` is `None`. Otherwise,
@@ -176,19 +191,35 @@ impl Forwarder {
         }
         let mut usable_answer = None;
         let mut is_failing = true;
+        let mut is_served = false;
+        let mut last_failure = None;
         for server in &servers {
             match exchange::ask(*server, question, config.dns.recursor_timeout).await {
                 Ok(answer) => {
                     is_failing = false;
                     let code = code(&answer);
+                    if code == Some(CODE_REFUSED) {
+                        let error = format!("the recursor {server} refuses the agent's questions");
+                        last_failure = Some(Failure::new(Cause::Unknown, &error));
+                    } else {
+                        is_served = true;
+                    }
                     if matches!(code, Some(CODE_NO_ERROR | CODE_NX_DOMAIN)) {
                         usable_answer = Some(answer);
                         break;
                     }
-                    debug!(%server, code, "a recursor refused a query");
+                    debug!(%server, name = %question.name, code, "a recursor refused a query");
                 }
-                Err(error) => debug!(%server, %error, "a recursor did not answer"),
+                Err(error) => {
+                    debug!(%server, name = %question.name, %error, "a recursor did not answer");
+                    let text = format!("the recursor {server} does not answer: {error}");
+                    last_failure = Some(Failure::new(cause_of_io(&error), &text));
+                }
             }
+        }
+        match last_failure {
+            Some(Failure { cause, error }) if !is_served => self.tracker.failed(cause, &error),
+            _ => self.tracker.succeeded(),
         }
 
         let was_failing = self.is_failing.swap(is_failing, Ordering::Relaxed);

@@ -154,7 +154,7 @@ async fn names_outside_the_domain_are_forwarded_to_a_recursor() {
 async fn questions_have_random_ids_and_ports() {
     let recursor = recursor(|question, _| vec![found(question, 1)]).await;
     let config = config(&settings(&[recursor.address]));
-    let forwarder = Forwarder::default();
+    let forwarder = Forwarder::new(&tribune_reporting::Outcomes::default());
     let mut ids = BTreeSet::new();
     let mut ports = BTreeSet::new();
     for _ in 0..32 {

@@ -1,0 +1,164 @@
+//! Asks a responder questions, and checks what it counts.
+
+use std::net::Ipv4Addr;
+
+use tribune_fixtures::{MemoryCluster, config};
+use tribune_metrics::Registry;
+use tribune_state::Store;
+use tribune_state::catalog::{CheckRow, ServiceRow};
+
+use super::*;
+use crate::record_sets::RecordSets;
+use crate::responder::{Responder, UnansweredRequest};
+use crate::source::Shuffler;
+use crate::tests::{node, put, request};
+
+/// A cluster with the healthy service `web`, and the service `db`, whose check is critical.
+fn cluster() -> MemoryCluster {
+    let mut store = Store::default();
+    for (name, status) in [("web", "passing"), ("db", "critical")] {
+        let service = ServiceRow {
+            id: name.into(),
+            service: name.into(),
+            tags: Some(vec!["main".to_owned()].into_iter().collect()),
+            ..ServiceRow::default()
+        };
+        let check = CheckRow {
+            id: name.into(),
+            service_id: name.into(),
+            status: status.into(),
+            ..CheckRow::default()
+        };
+        let host = node("node1", "127.0.0.1", &[]);
+        put(&mut store, host, Some(service), vec![check]);
+    }
+    MemoryCluster::of(store)
+}
+
+/// Describes each activity after `questions`, as `SERVICE FAILURES/ATTEMPTS CAUSE`.
+async fn counted(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Vec<String> {
+    let outcomes = Outcomes::default();
+    let settings = tokio::sync::watch::channel(config(hcl)).1;
+    let (responder, mut empty_answers) = Responder::new(
+        Arc::new(cluster),
+        Arc::default(),
+        settings,
+        &Registry::new(),
+        &outcomes,
+    );
+    let mut cache = RecordSets::default();
+    for question in questions {
+        let (bytes, transport) = request(question);
+        let mut shuffler = Shuffler::new(1);
+        let source = responder.source();
+        let response =
+            responder.answer(&bytes, transport, &source, &mut shuffler, Some(&mut cache));
+        let unanswered = UnansweredRequest {
+            bytes,
+            transport,
+            client: Ipv4Addr::LOCALHOST.into(),
+            response,
+            shuffler,
+        };
+        assert!(responder.answer_later(unanswered).await.is_some());
+    }
+    empty_answers.close();
+    responder
+        .outcomes
+        .explain_empty_answers(empty_answers)
+        .await;
+
+    outcomes.sample();
+    let mut rows = Vec::new();
+    for row in outcomes.activities() {
+        let cause = row.last_failure.map(|last| last.failure.cause);
+        let cause = cause.map(|cause| format!(" {cause:?}")).unwrap_or_default();
+        let (failures, attempts) = (row.minute.failures, row.minute.attempts);
+        let subject = match row.activity.part {
+            Part::Dns => row.activity.service,
+            other => format!("{other:?}"),
+        };
+        rows.push(format!("{subject} {failures}/{attempts}{cause}"));
+    }
+    rows
+}
+
+#[tokio::test]
+async fn answers_count_as_successes_even_from_the_cache_or_without_records_of_the_type() {
+    let questions = [
+        "web.service.consul. A",
+        "web.service.consul. A",
+        "WEB.service.consul. SRV",
+        "web.service.consul. AAAA",
+    ];
+    assert_eq!(counted(cluster(), "", &questions).await, ["web 0/4"]);
+}
+
+#[tokio::test]
+async fn a_service_without_a_usable_instance_fails() {
+    let questions = [
+        "db.service.consul. A",
+        "main.db.service.consul. A",
+        "gone.service.consul. A",
+    ];
+    let expected = ["db 2/2 NoInstance", "gone 1/1 NoInstance"];
+    assert_eq!(counted(cluster(), "", &questions).await, expected);
+}
+
+#[tokio::test]
+async fn unknown_tags_and_the_names_of_search_domains_are_no_failures() {
+    let questions = [
+        "canary.web.service.consul. A",
+        "web.connect.consul. A",
+        "example.com.service.consul. A",
+        "web.service.consul.service.consul. A",
+        "web.service.consul.consul. A",
+        "nosuch.query.consul. A",
+        "nosuch.node.consul. A",
+    ];
+    assert_eq!(counted(cluster(), "", &questions).await, [" 0/2"]);
+}
+
+#[tokio::test]
+async fn a_failed_lookup_has_the_cause_that_the_servers_gave() {
+    let failure_with = async |refusal| {
+        let mut cluster = cluster();
+        cluster.has_memory = false;
+        cluster.refusal = refusal;
+        counted(cluster, "", &["web.service.consul. A"]).await
+    };
+    assert_eq!(
+        failure_with(|_| Some(ClusterError::Denied(Denial::UnknownToken))).await,
+        ["web 1/1 TokenNotFound { token: Dns }"]
+    );
+    assert_eq!(
+        failure_with(|_| Some(ClusterError::RateLimited)).await,
+        ["web 1/1 Overloaded"]
+    );
+    assert_eq!(
+        failure_with(|_| Some(ClusterError::UnknownRequest)).await,
+        ["web 1/1 Unknown"]
+    );
+}
+
+#[tokio::test]
+async fn data_that_is_too_old_fails_for_lack_of_a_leader() {
+    let mut cluster = cluster();
+    cluster.has_leader = false;
+    let hcl = "dns_config { allow_stale = false }";
+    let questions = ["web.service.consul. A", "node1.node.consul. A"];
+    let expected = [" 1/1 NoLeader", "web 1/1 NoLeader"];
+    assert_eq!(counted(cluster, hcl, &questions).await, expected);
+}
+
+#[tokio::test]
+async fn a_silent_recursor_is_a_failure_of_forwarding() {
+    let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap();
+    let hcl = format!("recursors = [\"{address}\"]\ndns_config {{ recursor_timeout = \"20ms\" }}");
+    let expected = ["DnsForwarding 1/1 TimedOut"];
+    assert_eq!(
+        counted(cluster(), &hcl, &["example.com. A"]).await,
+        expected
+    );
+}
