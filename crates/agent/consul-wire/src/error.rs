@@ -102,7 +102,10 @@ impl From<HttpError> for RpcError {
             None if error.status == StatusCode::TOO_MANY_REQUESTS => {
                 RpcError::Busy(error.text.into())
             }
-            None | Some(ErrorCause::MissingToken) => RpcError::failed(error.text),
+            None
+            | Some(ErrorCause::MissingToken | ErrorCause::DiskFull | ErrorCause::InvalidRequest) => {
+                RpcError::failed(error.text)
+            }
         }
     }
 }

@@ -152,6 +152,11 @@ pub async fn run(
     if !has_own_token {
         call.caller = api.security.access.default_token();
     }
+    tracing::debug!(
+        token = token_origin(&call.caller, has_own_token),
+        needs = ?action.permission,
+        "chose the token for a request"
+    );
     if call.caller.is_anonymous() {
         note_anonymous(api, action.permission, &call);
     }
@@ -171,12 +176,23 @@ pub async fn run(
     let Err(mut error) = answer else {
         return answer;
     };
-    let Some(denial) = error.denial.take() else {
+    let Some(denial) = error.denial.clone() else {
         return Err(error);
     };
     audit_notes.denied();
     error.has_meta = is_read && denial_has_meta(route);
     refusal_response(route, error, denial, has_own_token)
+}
+
+/// Says in the log which token a request uses, without revealing it.
+fn token_origin(caller: &Caller, has_own_token: bool) -> &'static str {
+    if has_own_token {
+        "sent with the request"
+    } else if caller.is_anonymous() {
+        "anonymous"
+    } else {
+        "the agent's default token"
+    }
 }
 
 /// Returns true if this agent checks the caller's ACL token before the route's handler runs.
@@ -292,7 +308,13 @@ fn ascii(text: &str) -> String {
 async fn check(api: &Api, demand: Permission, call: &Call) -> Result<(), HttpError> {
     let first_decision = {
         let cached = permissions(api, &call.caller).await?;
-        decide(api, demand, call, &cached)
+        let decision = decide(api, demand, call, &cached);
+        tracing::debug!(
+            accessor = cached.accessor(),
+            is_allowed = decision.is_ok(),
+            "checked the token of a request on this agent"
+        );
+        decision
     };
     let Err(denial) = first_decision else {
         return Ok(());

@@ -17,6 +17,7 @@ use tribune_config::acl_policy_parser::PolicyError;
 use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::{ErrorCause, Reply};
 use tribune_mesh_control::ControlError;
+use tribune_outcomes::{Cause, Failure, TokenUse};
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 
@@ -129,6 +130,41 @@ impl HttpError {
             ..self
         }
     }
+
+    /// Describes the error for `tribune status`. Returns `None` if it is the client's own mistake.
+    fn failure(&self) -> Option<Box<Failure>> {
+        let token = TokenUse::Request;
+        let cause = match (&self.denial, self.cause) {
+            (Some(denial), _) if denial.is_unknown_token() => Cause::TokenNotFound { token },
+            (Some(Denial::Missing(_) | Denial::ServersOnly), _) => {
+                Cause::PermissionDenied { token }
+            }
+            (_, Some(ErrorCause::MissingToken | ErrorCause::InvalidRequest)) => return None,
+            (_, Some(ErrorCause::NoLeader | ErrorCause::LeadershipLost)) => Cause::NoLeader,
+            (_, Some(ErrorCause::DiskFull)) => Cause::DiskFull,
+            (_, Some(ErrorCause::Standby | ErrorCause::Stopping) | None) => {
+                cause_of_status(self.status)?
+            }
+        };
+        // Some routes shorten a denial for the client, but the operator needs all of it.
+        let error = match &self.denial {
+            Some(denial) => denial.to_string(),
+            None => self.text.to_string(),
+        };
+        Some(Box::new(Failure { cause, error }))
+    }
+}
+
+/// Returns the cause that the status of an error proves, or `None` if the client is at fault.
+fn cause_of_status(status: StatusCode) -> Option<Cause> {
+    match status {
+        StatusCode::TOO_MANY_REQUESTS => Some(Cause::Overloaded),
+        StatusCode::GATEWAY_TIMEOUT => Some(Cause::TimedOut),
+        // Programs ask for a feature in order to find out whether it exists.
+        StatusCode::NOT_IMPLEMENTED => None,
+        StatusCode::FORBIDDEN => Some(Cause::Unknown),
+        _ => status.is_server_error().then_some(Cause::Unknown),
+    }
 }
 
 impl std::fmt::Display for HttpError {
@@ -160,7 +196,7 @@ impl From<PolicyError> for HttpError {
     fn from(error: PolicyError) -> Self {
         HttpError {
             hint: error.hint().map(Into::into),
-            ..HttpError::internal(error.to_string())
+            ..HttpError::internal(error.to_string()).because(ErrorCause::InvalidRequest)
         }
     }
 }
@@ -185,6 +221,7 @@ impl From<FilterError> for HttpError {
             FilterError::Limit { .. } | FilterError::TooCostly => HttpError::bad(error.to_string()),
             FilterError::Invalid(..) | FilterError::Regex { .. } => {
                 HttpError::internal(messages::filter_refused(&error))
+                    .because(ErrorCause::InvalidRequest)
             }
         }
     }
@@ -217,7 +254,11 @@ impl From<ClusterError> for HttpError {
                 let stopping = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
                 stopping.because(ErrorCause::Stopping)
             }
-            ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
+            ClusterError::DiskFull => {
+                HttpError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
+                    .because(ErrorCause::DiskFull)
+            }
+            ClusterError::DiskSpent | ClusterError::Unsaved => {
                 HttpError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
             }
             // Consul sends 500 for these errors, and clients recognise them by their message.
@@ -239,9 +280,10 @@ impl From<ControlError> for HttpError {
             ControlError::SigningLimit | ControlError::OverBudget(_) => {
                 StatusCode::TOO_MANY_REQUESTS
             }
-            ControlError::Disabled | ControlError::OldServers | ControlError::Failed(_) => {
-                StatusCode::INTERNAL_SERVER_ERROR
+            ControlError::Disabled => {
+                return HttpError::internal(error.to_string()).because(ErrorCause::InvalidRequest);
             }
+            ControlError::OldServers | ControlError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         HttpError::new(status, error.to_string())
     }
@@ -266,7 +308,9 @@ impl From<Denial> for HttpError {
 
 impl From<HttpError> for Reply {
     fn from(error: HttpError) -> Self {
+        let failure = error.failure();
         let mut reply = Reply::text(error.status, error.text);
+        reply.failure = failure;
         reply.hangs_up = error.hangs_up;
         reply.cause = error.cause;
         if let Some(hint) = error.hint {
@@ -296,6 +340,11 @@ pub fn make_safe(reply: &mut Reply, token: &str) {
     /// response. A shorter token might equal an ordinary word of the error text, which would then
     /// be replaced too.
     const TOKEN_BYTES_MIN: usize = 12;
+    if let Some(failure) = &mut reply.failure
+        && token.len() >= TOKEN_BYTES_MIN
+    {
+        failure.error = failure.error.replace(token, "hidden");
+    }
     let Ok(text) = str::from_utf8(&reply.body) else {
         return;
     };

@@ -100,6 +100,10 @@ impl Route {
         let work = (action.handler)(api.clone(), call);
         if takes_long {
             let api = api.clone();
+            let work: ReplyFuture = match tribune_log::request_id::current() {
+                Some(id) => Box::pin(tribune_log::request_id::scope(id, work)),
+                None => work,
+            };
             Box::pin(async move { api.long_work.run_boxed(work).await.flatten() })
         } else {
             work

@@ -25,22 +25,22 @@ impl Clients {
     /// left.
     ///
     /// # Errors
-    /// If a limit is reached. The error is the raw HTTP response that refuses the connection.
+    /// If a limit is reached.
     pub fn take(
         self: &Arc<Self>,
         client: IpAddr,
         per_client_max: usize,
         total_permits: &Arc<Semaphore>,
-    ) -> Result<Slot, &'static str> {
+    ) -> Result<Slot, ConnectionLimit> {
         let total_permit = total_permits
             .clone()
             .try_acquire_owned()
-            .map_err(|_| TOO_MANY_IN_ALL)?;
+            .map_err(|_| ConnectionLimit::Total)?;
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(client).or_default();
         let is_limited = per_client_max != 0;
         if is_limited && *count >= per_client_max {
-            return Err(TOO_MANY_CONNECTIONS);
+            return Err(ConnectionLimit::PerClient);
         }
         *count += 1;
         Ok(Slot {
@@ -63,6 +63,23 @@ impl Drop for Slot {
             if *count == 0 {
                 counts.remove(&self.client);
             }
+        }
+    }
+}
+
+/// The limit that refuses a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionLimit {
+    PerClient,
+    Total,
+}
+
+impl ConnectionLimit {
+    /// Returns the raw HTTP response that refuses the connection.
+    pub fn response(self) -> &'static str {
+        match self {
+            ConnectionLimit::PerClient => TOO_MANY_CONNECTIONS,
+            ConnectionLimit::Total => TOO_MANY_IN_ALL,
         }
     }
 }

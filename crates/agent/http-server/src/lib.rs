@@ -24,4 +24,4 @@ pub mod stream;
 
 pub use self::listen::{Listener, Tls};
 pub use self::reply::Reply;
-pub use self::server::{HangUp, Server, ServerLimits, Service};
+pub use self::server::{HangUp, LostConnection, Server, ServerLimits, Service};

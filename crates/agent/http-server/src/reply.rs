@@ -26,6 +26,7 @@ use hyper::{Response, StatusCode};
 use serde::Serialize;
 use tribune_api::json::{Layout, to_json};
 use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_outcomes::Failure;
 
 use super::memory::{MemoryBudget, Reservation, Transfer, held};
 
@@ -79,6 +80,9 @@ pub struct Reply {
     pub hangs_up: bool,
     /// The cause of an error, for callers within this process. It is not sent to HTTP clients.
     pub cause: Option<ErrorCause>,
+    /// Set if the agent has failed or refused to serve the request. It is `None` for a client's own
+    /// mistake, and for a status that is itself the answer, as on the routes about health.
+    pub failure: Option<Box<Failure>>,
 }
 
 /// Why a request has failed, if the status is ambiguous.
@@ -91,6 +95,9 @@ pub enum ErrorCause {
     Stopping,
     /// A token that the request refers to, other than the caller's own, does not exist.
     MissingToken,
+    DiskFull,
+    /// The request can never succeed as it is, although its status is 500, as in Consul.
+    InvalidRequest,
 }
 
 /// Says where to cache the compressed body of a response.

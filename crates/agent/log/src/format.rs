@@ -14,6 +14,7 @@ use tribune_api::visible;
 use tribune_os::clock::unix_time;
 
 use crate::module_name::module_name;
+use crate::request_id::{self, RequestId};
 
 /// One event, ready to be written.
 #[derive(Debug)]
@@ -39,6 +40,9 @@ impl Line {
         );
         // This fills in the message and the fields, through the `Visit` methods below.
         event.record(&mut line);
+        if let Some(RequestId(id)) = request_id::current() {
+            line.fields.push(("request", id.into()));
+        }
         line
     }
 

@@ -12,6 +12,7 @@ mod file;
 mod format;
 mod listener;
 mod module_name;
+pub mod request_id;
 mod subscriber;
 mod syslog;
 mod writer;

@@ -44,6 +44,7 @@ use crate::HttpError;
 use crate::api::budgets::Budgets;
 use crate::api::cached_reads::CachedReads;
 use crate::api::fragments::Fragments;
+use crate::dispatch::outcomes::RequestOutcomes;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};
@@ -84,6 +85,7 @@ pub(crate) struct Router {
     /// Finds the route that matches a path.
     pub mux: Mux,
     pub requests: HttpMetrics,
+    pub outcomes: RequestOutcomes,
     /// The tasks that read and discard the rest of the bodies of refused requests.
     pub lingering: TaskTracker,
 }
@@ -120,6 +122,7 @@ impl Api {
         let patterns = routes.iter().map(|route| route.pattern);
         let requests =
             HttpMetrics::new(monitoring.telemetry.registry(), &config.node.name, patterns);
+        let outcomes = RequestOutcomes::new(&monitoring.outcomes, routes);
         Api {
             response_headers: response_headers(&config),
             config,
@@ -135,6 +138,7 @@ impl Api {
                 routes,
                 mux,
                 requests,
+                outcomes,
                 lingering: TaskTracker::new(),
             }),
             reports: Arc::default(),
@@ -306,6 +310,12 @@ impl Api {
     /// Turns an answer whose filter was too costly into an error, and applies `translate_wan_addrs`
     /// to any other answer.
     fn finish_answer(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
+        tracing::debug!(
+            index = shared.answer().index.0,
+            is_filtered_by_token = shared.answer().is_filtered,
+            contact = ?shared.contact().unwrap_or_else(|| self.cluster.contact()),
+            "read the data for a request"
+        );
         match &shared.answer().body {
             Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
             _ if self.translates_addresses() => Ok(shared.with_wan_addresses()),

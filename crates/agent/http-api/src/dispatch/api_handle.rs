@@ -12,7 +12,7 @@ use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_config::RuntimeConfig;
 use tribune_http_server::memory::Transfer;
 use tribune_http_server::reply::ReplyBody;
-use tribune_http_server::{HangUp, Listener, Reply, Server, ServerLimits, Service};
+use tribune_http_server::{HangUp, Listener, LostConnection, Reply, Server, ServerLimits, Service};
 
 use crate::{Api, Call, relay};
 
@@ -73,6 +73,10 @@ impl ApiHandle {
 impl Service for ApiHandle {
     fn connections_per_client_max(&self) -> usize {
         self.api.load().connections_per_client_max()
+    }
+
+    fn note_lost_connection(&self, lost: &LostConnection) {
+        self.api.load().note_lost_connection(lost);
     }
 
     fn serve(

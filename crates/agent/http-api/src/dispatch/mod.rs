@@ -1,8 +1,9 @@
 //! Finds the route of a request, and applies the rules that all routes share.
 //!
 //! A request passes through these functions in order:
-//! 1. `answer` finds the route, and at the end hides tokens in errors and compresses the reply.
-//! 2. `answer_audited` writes the audit log with `audit_lines`, if that log is on.
+//! 1. `answer` finds the route. At the end it hides tokens in errors, counts the outcome, and
+//!    compresses the reply.
+//! 2. `answer_logged` and `answer_audited` write the debug log and the audit log, if these are on.
 //! 3. `answer_route` records the metrics.
 //! 4. `start` runs the checks that need no token, and chooses the datacenter.
 //! 5. `run` calls the route's handler, through access control if that is on.
@@ -11,6 +12,7 @@ mod all_datacenters;
 pub mod api_handle;
 pub mod guards;
 mod other_datacenter;
+pub(crate) mod outcomes;
 pub mod proxy_port;
 mod redirect;
 mod serve;
@@ -28,9 +30,12 @@ use tribune_http_server::Reply;
 use tribune_http_server::mux::Matched;
 use tribune_http_server::params::{decode_percent, is_printable, shown_target};
 use tribune_http_server::reply::accepts_gzip;
+use tribune_log::request_id;
+use tribune_outcomes::Cause;
 use tribune_state::acl::Denial;
 
 use crate::audit_lines::AuditedRequest;
+use crate::dispatch::outcomes::CountedRequest;
 use crate::dispatch::redirect::redirect;
 use crate::error::unknown_path;
 use crate::route::{Action, Route, UI_PATTERN};
@@ -59,7 +64,15 @@ pub fn answer<'a>(
     let misplaced_token = call.params.misplaced_token().map(str::to_owned);
     // This is not an `async fn`, because the future of one would hold two copies of `call`.
     async move {
-        let mut reply = match find_route(api, path, &mut call) {
+        let mut counted = None;
+        let found = find_route(api, path, &mut call);
+        if let Ok((route_index, _)) = found {
+            counted = CountedRequest::of(route_index, &call);
+        }
+        let mut reply = match found {
+            Ok((route_index, route)) if tracing::enabled!(tracing::Level::DEBUG) => {
+                Box::pin(answer_logged(api, route_index, route, path, call)).await
+            }
             Ok((route_index, route)) if api.security.audit.is_on() => {
                 Box::pin(answer_audited(api, route_index, route, path, call)).await
             }
@@ -72,6 +85,9 @@ pub fn answer<'a>(
             if let Some(token) = &misplaced_token {
                 error::make_safe(&mut reply, token);
             }
+        }
+        if let Some(request) = counted {
+            api.router.outcomes.count(request, &reply);
         }
         for (name, value) in &api.response_headers {
             reply.headers.insert(name.clone(), value.clone());
@@ -146,6 +162,32 @@ fn ui_route_below_root(api: &Api, path: &[u8], call: &mut Call) -> Option<(usize
     call.rest = crate::serve_ui::below_root(&api.config, path)?.to_vec();
     let mut routes = api.router.routes.iter().enumerate();
     routes.find(|(_, route)| route.pattern == UI_PATTERN)
+}
+
+/// Answers a request to a route while the debug log is on. Each line that is logged on behalf of
+/// the request gets the same field `request`.
+async fn answer_logged(
+    api: &Arc<Api>,
+    route_index: usize,
+    route: &'static Route,
+    path: &str,
+    call: Call,
+) -> Reply {
+    let answering = async move {
+        tracing::debug!(
+            method = %call.method,
+            url = shown_target(path, &call.query),
+            from = %call.transfer.address(),
+            route = route.pattern,
+            "received a request"
+        );
+        if api.security.audit.is_on() {
+            answer_audited(api, route_index, route, path, call).await
+        } else {
+            answer_route(api, route_index, route, path, call).await
+        }
+    };
+    request_id::scope(request_id::next(), answering).await
 }
 
 /// Answers a request to a route, and records its start and its end in the audit log.
@@ -262,6 +304,7 @@ async fn run_remote(
     action: &'static Action,
     call: Call,
 ) -> Reply {
+    tracing::debug!(datacenter = name, "sending a request to another datacenter");
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
         // The requested datacenter does not exist, and Consul's response to that differs between
@@ -308,5 +351,24 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
 
 /// Converts a handler's result to a reply, and adds the cause to a "no leader" error.
 async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
-    api.explain(answer).await.unwrap_or_else(Reply::from)
+    let mut reply = api.explain(answer).await.unwrap_or_else(Reply::from);
+    if let Some(failure) = &mut reply.failure
+        && failure.cause == Cause::NoLeader
+    {
+        failure.cause = cause_without_leader(api);
+    }
+    reply
+}
+
+/// Tells apart the situations that all produce the error "no leader".
+fn cause_without_leader(api: &Api) -> Cause {
+    if api.membership.is_remote {
+        Cause::DatacenterUnreachable {
+            datacenter: api.config.node.datacenter.clone(),
+        }
+    } else if api.cluster.reaches_no_server() {
+        Cause::NoServers
+    } else {
+        Cause::NoLeader
+    }
 }

@@ -19,7 +19,7 @@ use tribune_http_server::body::{IncomingBody, RequestBody};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::ReplyBody;
-use tribune_http_server::{HangUp, Reply, Service};
+use tribune_http_server::{HangUp, LostConnection, Reply, Service};
 use tribune_os::net::rounds;
 
 use crate::audit_lines::notes::AuditNotes;
@@ -29,6 +29,10 @@ use crate::{Api, Call, HttpError};
 impl Service for Api {
     fn connections_per_client_max(&self) -> usize {
         usize::try_from(self.config.limits.http_conns_per_client_max).unwrap_or(usize::MAX)
+    }
+
+    fn note_lost_connection(&self, lost: &LostConnection) {
+        self.router.outcomes.count_lost_connection(lost);
     }
 
     fn serve(
@@ -96,7 +100,7 @@ fn respond(
 
     async move {
         let mut reply: Reply = match reserve_target(&api.budgets.targets, target_bytes, &transfer) {
-            Err(busy) => busy.into(),
+            Err(busy) => refuse_for_memory(&api, busy),
             Ok(reservation) => {
                 let mut answering = pin!(super::answer(&api, &path, call));
                 let is_short_target = reservation.is_none();
@@ -108,7 +112,9 @@ fn respond(
                     // this one.
                     tokio::select! {
                         reply = &mut answering => reply,
-                        () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
+                        () = transfer.gives_way() => {
+                            refuse_for_memory(&api, HttpError::busy(TARGETS_BUSY))
+                        }
                     }
                 }
             }
@@ -121,7 +127,7 @@ fn respond(
         }
 
         if !reply.reserve(&api.budgets.answers, &transfer).await {
-            reply = HttpError::busy(ANSWERS_BUSY).into();
+            reply = refuse_for_memory(&api, HttpError::busy(ANSWERS_BUSY));
         }
         // The connection cannot be reused while a part of the request body is unread. `is_at_end`
         // discards the rest of the body, and leaves that to a task in `lingering` if it cannot
@@ -144,6 +150,12 @@ fn respond(
         }
         Ok(reply.into_response())
     }
+}
+
+/// Counts a request for which a memory budget has no room, and returns its reply.
+fn refuse_for_memory(api: &Api, busy: HttpError) -> Reply {
+    api.router.outcomes.count_lack_of_memory(&busy);
+    busy.into()
 }
 
 /// Reserves memory for a long request target (path and query). A short one needs no reservation.
@@ -173,7 +185,7 @@ const TARGET_BYTES_FREE: usize = 1 << 10;
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.
-static HANDLER_HEADERS: [HeaderName; 9] = [
+static HANDLER_HEADERS: [HeaderName; 10] = [
     HeaderName::from_static(crate::serve_ui::PROXY_PREFIX),
     HeaderName::from_static("last-event-id"),
     HeaderName::from_static("x-forwarded-for"),
@@ -183,6 +195,7 @@ static HANDLER_HEADERS: [HeaderName; 9] = [
     CACHE_CONTROL,
     crate::options::NAMESPACE,
     crate::options::PARTITION,
+    super::outcomes::INTERACTIVE,
 ];
 
 /// Copies the headers that handlers read, so that they do not keep hyper's buffer alive.

@@ -18,6 +18,7 @@ mod logged;
 mod memory;
 mod metrics;
 mod operations;
+mod outcomes;
 mod problems;
 mod reads;
 mod reference;

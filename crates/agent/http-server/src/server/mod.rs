@@ -29,7 +29,7 @@ use tracing::{debug, warn};
 use tribune_balancer_core::request_lines::{Reader, RequestLines};
 use tribune_os::net::tcp::is_client_gone;
 
-use super::clients::Clients;
+use super::clients::{Clients, ConnectionLimit};
 use super::listen::{Listener, Socket, Tls};
 use super::memory::{MemoryBudget, Transfer};
 use super::reply::ReplyBody;
@@ -82,6 +82,17 @@ pub struct ServerLimits {
 #[error("closed without an answer")]
 pub struct HangUp;
 
+/// Why a server has not served a connection.
+#[derive(Debug)]
+pub enum LostConnection {
+    /// The connection from `client` would have exceeded a limit.
+    OverLimit {
+        limit: ConnectionLimit,
+        client: SocketAddr,
+    },
+    NotAccepted(std::io::Error),
+}
+
 /// The application behind a server, which answers its requests.
 pub trait Service: Send + Sync + 'static {
     /// How long a connection may be idle.
@@ -89,6 +100,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// Returns the maximum number of connections from one client address; 0 means no limit.
     fn connections_per_client_max(&self) -> usize;
+
+    /// Tells the application about a connection whose requests will never reach it.
+    fn note_lost_connection(&self, _lost: &LostConnection) {}
 
     /// Answers one request. `transfer` tracks the progress of the request's connection.
     fn serve(
@@ -141,6 +155,7 @@ impl<S: Service> Server<S> {
                     Err(error) if is_client_gone(&error) => {}
                     Err(error) => {
                         warn!(%error, "cannot accept HTTP connections: the agent will retry");
+                        self.service.note_lost_connection(&LostConnection::NotAccepted(error));
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -165,9 +180,15 @@ impl<S: Service> Server<S> {
             .take(client.ip(), per_client_max, &self.limits.connections)
         {
             Ok(slot) => slot,
-            // A client that expects TLS could not read a plain-text refusal.
-            Err(_) if tls.is_some() => return,
-            Err(response) => return Box::pin(refuse(socket, response)).await,
+            Err(limit) => {
+                self.service
+                    .note_lost_connection(&LostConnection::OverLimit { limit, client });
+                // A client that expects TLS could not read a plain-text refusal.
+                if tls.is_none() {
+                    Box::pin(refuse(socket, limit.response())).await;
+                }
+                return;
+            }
         };
         let socket = match tls {
             None => Some(socket),

@@ -14,9 +14,9 @@ fn slots_are_counted_per_client_and_in_total_and_released() {
     let take = |last| clients.take(address(last), 2, &all);
     let first = take(1).unwrap();
     let _second = take(1).unwrap();
-    assert_eq!(take(1).unwrap_err(), TOO_MANY_CONNECTIONS);
+    assert_eq!(take(1).unwrap_err().response(), TOO_MANY_CONNECTIONS);
     let _third = take(2).unwrap();
-    assert_eq!(take(2).unwrap_err(), TOO_MANY_IN_ALL);
+    assert_eq!(take(2).unwrap_err().response(), TOO_MANY_IN_ALL);
     drop(first);
     assert!(take(1).is_ok());
 }

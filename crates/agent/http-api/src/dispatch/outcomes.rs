@@ -1,0 +1,227 @@
+//! Counts which requests of HTTP clients succeed and which fail, for `tribune status`. See ADR 44.
+//!
+//! The reads and the writes of each group of routes are counted separately, so that a program whose
+//! requests all fail is noticed among busy ones. Refusals by access control, and requests that
+//! another datacenter does not answer, are counted without any successes for the same reason.
+//!
+//! Invariant: the number of trackers is fixed by the table of routes.
+
+use std::net::IpAddr;
+use std::sync::OnceLock;
+
+use hyper::header::HeaderName;
+use hyper::{Method, StatusCode};
+use tribune_http_server::clients::ConnectionLimit;
+use tribune_http_server::{LostConnection, Reply};
+use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Tracker, cause_of_io};
+
+use crate::route::Route;
+use crate::{Call, HttpError};
+
+/// A request with this header comes from a person, who sees it if the request is refused. The web
+/// UI sends it, because it shows whatever a token may read, and finds that out by asking.
+pub const INTERACTIVE: HeaderName = HeaderName::from_static("x-tribune-interactive");
+
+/// The routes that tell a client about its own token. A refusal is one of their answers.
+const ROUTES_ABOUT_TOKEN: [&str; 2] = ["/v1/acl/token/self", "/v1/internal/acl/authorize"];
+/// Commands ask these routes for optional details, and go on if their token may not read them.
+const OPTIONAL_ROUTES: [&str; 2] = ["/v1/agent/self", "/v1/operator/backup"];
+/// The requests to these routes contain secrets, which an error message may quote.
+const ROUTES_WITH_SECRETS: [&str; 3] = ["/v1/acl/", "/v1/agent/token/", "/v1/operator/keyring"];
+
+/// The trackers of the HTTP API.
+pub(crate) struct RequestOutcomes {
+    outcomes: Outcomes,
+    /// The trackers of each route, in the order of the route table.
+    routes: Vec<RouteTrackers>,
+    connections: Tracker,
+    memory: Tracker,
+    other_datacenters: Tracker,
+}
+
+/// Each tracker is created by its first request. The routes of a group get the same ones.
+struct RouteTrackers {
+    pattern: &'static str,
+    reads: OnceLock<Tracker>,
+    writes: OnceLock<Tracker>,
+    refusals: OnceLock<Tracker>,
+}
+
+/// What must be remembered of a request until it is answered.
+#[derive(Clone, Copy)]
+pub(super) struct CountedRequest {
+    route_index: usize,
+    is_read: bool,
+    is_interactive: bool,
+    client: IpAddr,
+}
+
+impl CountedRequest {
+    /// Returns `None` for a request from another part of this process, such as a load balancer,
+    /// because that part reports its own outcomes.
+    pub fn of(route_index: usize, call: &Call) -> Option<CountedRequest> {
+        call.transfer.is_in_request().then(|| CountedRequest {
+            route_index,
+            is_read: call.method == Method::GET,
+            is_interactive: call.headers.contains_key(INTERACTIVE),
+            client: call.transfer.client,
+        })
+    }
+}
+
+impl RequestOutcomes {
+    pub fn new(outcomes: &Outcomes, routes: &[Route]) -> RequestOutcomes {
+        let routes = routes.iter().map(|route| RouteTrackers {
+            pattern: route.pattern,
+            reads: OnceLock::new(),
+            writes: OnceLock::new(),
+            refusals: OnceLock::new(),
+        });
+        let tracker = |part, name| outcomes.tracker(Activity::of(part).named(name));
+        RequestOutcomes {
+            outcomes: outcomes.clone(),
+            routes: routes.collect(),
+            connections: tracker(Part::ApiAccess, "connections"),
+            memory: tracker(Part::HttpApi, "memory"),
+            other_datacenters: tracker(Part::HttpApi, "other datacenters"),
+        }
+    }
+
+    /// Counts an answered request. Any token in `reply` must already be hidden.
+    pub(super) fn count(&self, request: CountedRequest, reply: &Reply) {
+        let Some(route) = self.routes.get(request.route_index) else {
+            return;
+        };
+        match &reply.failure {
+            None => self.requests(route, request).succeeded(),
+            Some(failure) => self.count_failure(route, request, reply.status, failure),
+        }
+    }
+
+    #[cold]
+    fn count_failure(
+        &self,
+        route: &RouteTrackers,
+        request: CountedRequest,
+        status: StatusCode,
+        failure: &Failure,
+    ) {
+        let tracker = match &failure.cause {
+            Cause::DatacenterUnreachable { .. } => &self.other_datacenters,
+            cause if is_refusal(status, cause) => {
+                if request.is_interactive || is_expected_refusal(route.pattern, cause) {
+                    return;
+                }
+                route.refusals.get_or_init(|| {
+                    let activity = Activity::of(Part::ApiAccess).named(group(route.pattern));
+                    self.outcomes.tracker(activity)
+                })
+            }
+            _ => self.requests(route, request),
+        };
+
+        let pattern = route.pattern;
+        let has_secrets = ROUTES_WITH_SECRETS
+            .iter()
+            .any(|prefix| pattern.starts_with(prefix));
+        let message = if has_secrets && failure.cause == Cause::Unknown {
+            "the message is left out, because it may quote a secret"
+        } else {
+            &failure.error
+        };
+        let action = if request.is_read {
+            "read of"
+        } else {
+            "write to"
+        };
+        let client = request.client.to_canonical();
+        let status = status.as_u16();
+        tracker.failed(
+            failure.cause.clone(),
+            &format_args!("a {action} {pattern} from {client} got status {status}: {message}"),
+        );
+    }
+
+    fn requests<'a>(&self, route: &'a RouteTrackers, request: CountedRequest) -> &'a Tracker {
+        let (tracker, kind) = if request.is_read {
+            (&route.reads, "reads")
+        } else {
+            (&route.writes, "writes")
+        };
+        tracker.get_or_init(|| {
+            let name = format!("{} {kind}", group(route.pattern));
+            self.outcomes
+                .tracker(Activity::of(Part::HttpApi).named(&name))
+        })
+    }
+
+    pub fn count_lack_of_memory(&self, error: &HttpError) {
+        self.memory.failed(Cause::Overloaded, error);
+    }
+
+    pub fn count_lost_connection(&self, lost: &LostConnection) {
+        let (cause, error) = match lost {
+            LostConnection::OverLimit { limit, client } => {
+                let reason = match limit {
+                    ConnectionLimit::PerClient => {
+                        "that address has reached limits.http_max_conns_per_client"
+                    }
+                    ConnectionLimit::Total => {
+                        "all clients together have as many as the limit of open files allows"
+                    }
+                };
+                let client = client.ip().to_canonical();
+                let error = format!("refused an HTTP connection from {client}: {reason}");
+                (Cause::Overloaded, error)
+            }
+            LostConnection::NotAccepted(error) => (
+                cause_of_io(error),
+                format!("cannot accept HTTP connections: {error}"),
+            ),
+        };
+        self.connections.failed(cause, &error);
+    }
+}
+
+/// True if access control or a restriction of the HTTP port has refused the request. The status
+/// alone does not show that, because one route reports an unknown token with status 500.
+fn is_refusal(status: StatusCode, cause: &Cause) -> bool {
+    status == StatusCode::FORBIDDEN || matches!(cause, Cause::TokenNotFound { .. })
+}
+
+/// True if a client that works as intended may get this refusal again and again.
+fn is_expected_refusal(pattern: &str, cause: &Cause) -> bool {
+    let is_token_gone = matches!(cause, Cause::TokenNotFound { .. });
+    ROUTES_ABOUT_TOKEN.contains(&pattern) || (OPTIONAL_ROUTES.contains(&pattern) && !is_token_gone)
+}
+
+/// Returns the group of a route: the start of its pattern, such as `/v1/kv`. The routes below
+/// `/v1/agent` serve very different programs, so their groups have one more segment.
+fn group(pattern: &str) -> &str {
+    let segments = if pattern.starts_with("/v1/agent/") {
+        3
+    } else {
+        2
+    };
+    let end = pattern.match_indices('/').nth(segments);
+    end.and_then(|(end, _)| pattern.get(..end))
+        .unwrap_or(pattern)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_the_start_of_a_pattern() {
+        for (pattern, expected) in [
+            ("/v1/kv/", "/v1/kv"),
+            ("/v1/txn", "/v1/txn"),
+            ("/v1/health/service/", "/v1/health"),
+            ("/v1/agent/check/pass/", "/v1/agent/check"),
+            ("/ui/", "/ui/"),
+        ] {
+            assert_eq!(group(pattern), expected);
+        }
+    }
+}
