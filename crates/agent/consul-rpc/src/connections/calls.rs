@@ -30,6 +30,7 @@ use tribune_membership::served_agents::ServedConnection;
 use tribune_pki::Purpose;
 
 use super::Port;
+use super::outcomes::failure_of_call;
 use crate::Peer;
 use crate::dispatch::Request;
 
@@ -80,6 +81,29 @@ impl Connection {
             calls: TaskTracker::new(),
             send_credit,
             served: OnceLock::new(),
+        }
+    }
+
+    /// Counts a call for `tribune status`.
+    fn count(&self, method: &str, error: Option<&RpcError>) {
+        // Anybody may ask for a certificate. The list of refused agents reports those failures.
+        if self.peer.purpose == Purpose::Certificate {
+            return;
+        }
+        let address = self.peer.address.ip();
+        let Some(failure) = error.and_then(|error| failure_of_call(method, error)) else {
+            return self.port.outcomes.count_success(address);
+        };
+        // During a migration, a server refuses calls on purpose, to send agents to other servers.
+        let serving = self
+            .port
+            .handle
+            .api()
+            .membership
+            .lan
+            .answers_consul_agents();
+        if *serving.borrow() {
+            self.port.count_failure(address, failure);
         }
     }
 
@@ -177,6 +201,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             if result.is_ok() {
                 self.connection.note_success();
             }
+            self.connection
+                .count(&header.service_method, result.as_ref().err());
             report(
                 self.connection,
                 &header.service_method,

@@ -7,6 +7,7 @@
 
 mod calls;
 mod multiplex;
+mod outcomes;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -25,9 +26,11 @@ use tribune_consul_wire::warnings::{Warning, Warnings};
 use tribune_http_api::ApiHandle;
 use tribune_http_server::memory::MemoryBudget;
 use tribune_metrics::count_as_f64;
+use tribune_reporting::{Cause, Failure};
 use tribune_rpc::{ConsulConnection, ConsulProtocol, consul_node_at};
 use tribune_server::Server;
 
+use self::outcomes::AgentOutcomes;
 use crate::Peer;
 
 /// The maximum number of connections from Consul's agents to one server. Further agents must use
@@ -52,6 +55,7 @@ struct Port {
     /// The memory budget for long replies.
     answers: Arc<MemoryBudget>,
     warnings: Mutex<Warnings>,
+    outcomes: AgentOutcomes,
     /// Cancelled when this server shuts down.
     ending: CancellationToken,
 }
@@ -69,6 +73,7 @@ pub fn serve(
         streams: StreamLimits::default(),
         answers: api.budgets.answers.clone(),
         warnings: Mutex::default(),
+        outcomes: AgentOutcomes::new(&api.monitoring.outcomes),
         ending: api.lifecycle.ending.clone(),
     };
     boxed(Arc::new(port).accept(connections))
@@ -104,6 +109,8 @@ impl Port {
                     address,
                     &format!("refused a Consul agent: {reason}"),
                 );
+                let error = format!("the server refused a connection: {reason}");
+                self.count_failure(address, Failure::new(Cause::Overloaded, &error));
                 continue;
             }
 
@@ -187,6 +194,12 @@ impl Port {
             ended = work => ended,
             error = session.forbidden() => Err(error),
         }
+    }
+
+    /// Counts a failed call or a refused connection of the agent at `address`.
+    fn count_failure(&self, address: IpAddr, failure: Failure) {
+        let node = || consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
+        self.outcomes.count_failure(address, failure, node);
     }
 
     /// Logs a warning about an agent, unless this kind of warning was recently logged for it.
