@@ -118,6 +118,20 @@ pub fn request(
     headers: &[(String, String)],
     body: Option<&str>,
 ) -> Result<Answer> {
+    request_within(READ_TIMEOUT, to, method, path, headers, body)
+}
+
+/// Like [`request`], for a caller that gives up once the server has been silent for `timeout`.
+///
+/// # Errors As [`request`], or the time has passed.
+pub fn request_within(
+    timeout: Duration,
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(String, String)],
+    body: Option<&str>,
+) -> Result<Answer> {
     let path = path.replace(' ', "%20");
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n");
     for (name, value) in headers {
@@ -129,7 +143,9 @@ pub fn request(
         head.push_str(&format!("Content-Length: {}\r\n", body.len()));
     }
     head.push_str("\r\n");
-    Connection::open(to)?.exchange(method, head, body.as_bytes())
+    let mut connection = Connection::open(to)?;
+    connection.0.get_ref().set_read_timeout(Some(timeout))?;
+    connection.exchange(method, head, body.as_bytes())
 }
 
 fn read_answer(reader: &mut impl BufRead, method: &str) -> Result<Answer> {
