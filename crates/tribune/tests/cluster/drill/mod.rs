@@ -3,12 +3,16 @@
 //!
 //! `SEED` sets the first seed, and `DRILL_SECONDS` the time. `DRILL_STEPS` names the only steps to
 //! draw, with commas. A seed repeats the order and the choices, but not the timing.
+//!
+//! A second drill, in `status/`, tests what `tribune status` reports.
 
 mod actions;
 mod datacenter;
+mod dice;
 mod faults;
 mod promises;
 mod site;
+mod status;
 
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{OpenOptionsExt as _, chown};
@@ -16,6 +15,7 @@ use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Process, command, wait_until};
 
 use super::datacenter::Secondary;
+use super::dice::Dice;
 use super::{actions, promises};
 use crate::manual::stage::reserve_network;
 use crate::storage::full_disk::SmallDisk;
@@ -47,7 +47,7 @@ pub struct Site {
     /// Tokens, each with a time by which it has expired.
     pub expiring: Vec<(String, Instant)>,
     pub secondary: Option<Secondary>,
-    random: DefaultHasher,
+    dice: Dice,
     network: (Ipv4Addr, OwnedFd),
     disks: BTreeMap<u8, SmallDisk>,
     folder: TempDir,
@@ -55,7 +55,7 @@ pub struct Site {
 
 impl Site {
     pub fn start(seed: u64) -> Site {
-        let (running, agents, token, version, backups, purged, random, disks) = Default::default();
+        let (running, agents, token, version, backups, purged, disks) = Default::default();
         let network = reserve_network();
         let folder = temp_dir();
         let mut site = Site {
@@ -68,12 +68,11 @@ impl Site {
             purged,
             expiring: Vec::new(),
             secondary: None,
-            random,
+            dice: Dice::new(seed),
             network,
             disks,
             folder,
         };
-        seed.hash(&mut site.random);
         let servers = SERVERS.map(|host| site.address(host).to_string()).join(",");
         site.token = word_after(
             &site.run(0, &format!("setup -servers={servers} -out=out")),
@@ -96,8 +95,7 @@ impl Site {
 
     /// A number below `count`.
     pub fn draw(&mut self, count: usize) -> usize {
-        count.hash(&mut self.random);
-        usize::try_from(self.random.finish() % count as u64).expect("it is small")
+        self.dice.below(count)
     }
 
     pub fn any_server(&mut self) -> u8 {

@@ -1,0 +1,193 @@
+//! Prints a line for each round, keeps the evidence of violations, and decides whether the drill
+//! has passed.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{fmt, fs};
+
+use super::causes::Verdict;
+use super::faults::Fault;
+use super::report::Report;
+
+/// At least this share of the reported faults must have their true cause.
+const TRUE_CAUSES_PERCENT_MIN: usize = 90;
+/// With fewer reported faults, the share would be mostly chance, so it is not judged.
+const REPORTED_FAULTS_MIN: usize = 50;
+
+pub enum Violation {
+    /// The first rule is broken.
+    Unreported(String),
+    /// The second rule is broken.
+    FalseAlarm(String),
+    WrongCause(String),
+    /// The drill could not carry out a step.
+    DrillFailed(String),
+}
+
+impl Violation {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Violation::Unreported(_) => "unreported",
+            Violation::FalseAlarm(_) => "false-alarm",
+            Violation::WrongCause(_) => "wrong-cause",
+            Violation::DrillFailed(_) => "drill-failed",
+        }
+    }
+
+    fn details(&self) -> &str {
+        match self {
+            Violation::Unreported(details)
+            | Violation::FalseAlarm(details)
+            | Violation::WrongCause(details)
+            | Violation::DrillFailed(details) => details,
+        }
+    }
+}
+
+/// What was observed while a fault lasted.
+#[derive(Default)]
+pub struct FaultResult {
+    /// The most clients that were failing at the same time.
+    pub failed_clients: usize,
+    /// The verdict on the last report with a problem, unless an earlier one was wrong.
+    pub verdict: Option<Verdict>,
+    pub fault_time: Duration,
+    pub round_time: Duration,
+    reported_after: Option<Duration>,
+    summary: String,
+}
+
+impl FaultResult {
+    pub fn add(&mut self, elapsed: Duration, report: &Report, verdict: Option<Verdict>) {
+        if verdict.is_none() || self.verdict == Some(Verdict::Wrong) {
+            return;
+        }
+        self.reported_after.get_or_insert(elapsed);
+        self.verdict = verdict;
+        self.summary = report.summary();
+    }
+}
+
+pub struct Tally {
+    evidence: PathBuf,
+    started: Instant,
+    faults: usize,
+    faults_with_failed_clients: usize,
+    work_rounds: usize,
+    work_rounds_with_failed_clients: usize,
+    slow_recoveries: usize,
+    verdicts: BTreeMap<Verdict, usize>,
+    violations: BTreeMap<&'static str, usize>,
+}
+
+impl Tally {
+    pub fn new(evidence: PathBuf) -> Tally {
+        Tally {
+            evidence,
+            started: Instant::now(),
+            faults: 0,
+            faults_with_failed_clients: 0,
+            work_rounds: 0,
+            work_rounds_with_failed_clients: 0,
+            slow_recoveries: 0,
+            verdicts: BTreeMap::new(),
+            violations: BTreeMap::new(),
+        }
+    }
+
+    pub fn add_fault(&mut self, seed: u64, fault: &Fault, result: &FaultResult) {
+        self.faults += 1;
+        self.faults_with_failed_clients += usize::from(result.failed_clients > 0);
+        let status = match result.verdict.zip(result.reported_after) {
+            Some((verdict, after)) => {
+                *self.verdicts.entry(verdict).or_default() += 1;
+                format!("{} after {after:.0?}: {verdict}", result.summary)
+            }
+            None => "no problem reported".to_owned(),
+        };
+        println!(
+            "SEED={seed} round {}: {fault} | {} clients failed | {status} | {:.0?} of {:.0?}",
+            self.round(),
+            result.failed_clients,
+            result.fault_time,
+            result.round_time
+        );
+    }
+
+    pub fn add_work(&mut self, seed: u64, steps: &str, has_client_failed: bool) {
+        self.work_rounds += 1;
+        self.work_rounds_with_failed_clients += usize::from(has_client_failed);
+        let clients = if has_client_failed { "a" } else { "no" };
+        let round = self.round();
+        println!("SEED={seed} round {round}: {steps} | {clients} client failed");
+    }
+
+    pub fn add_violation(&mut self, seed: u64, violation: &Violation, evidence: &str) {
+        let name = violation.name();
+        *self.violations.entry(name).or_default() += 1;
+        println!("  VIOLATION {name}: {}", violation.details());
+        let evidence = format!("{}\n\n{evidence}", violation.details());
+        self.keep_evidence(seed, name, &evidence);
+    }
+
+    /// Neither rule says how soon a repair must work, so this does not fail the drill.
+    pub fn add_slow_recovery(&mut self, seed: u64, evidence: &str) {
+        self.slow_recoveries += 1;
+        self.keep_evidence(seed, "slow-recovery", evidence);
+    }
+
+    pub fn keep_evidence(&self, seed: u64, name: &str, evidence: &str) {
+        let file = format!("seed-{seed}-round-{}-{name}.txt", self.round());
+        let path = self.evidence.join(file);
+        fs::create_dir_all(&self.evidence).expect("a directory for the evidence");
+        fs::write(&path, evidence).expect("a file for the evidence");
+        println!("  see {}", path.display());
+    }
+
+    pub fn has_violations(&self) -> bool {
+        !self.violations.is_empty()
+    }
+
+    pub fn has_passed(&self) -> bool {
+        let reported: usize = self.verdicts.values().sum();
+        let has_enough_true_causes = reported < REPORTED_FAULTS_MIN
+            || self.count(Verdict::True) * 100 >= reported * TRUE_CAUSES_PERCENT_MIN;
+        has_enough_true_causes && !self.has_violations()
+    }
+
+    fn round(&self) -> usize {
+        self.faults + self.work_rounds
+    }
+
+    fn count(&self, verdict: Verdict) -> usize {
+        self.verdicts.get(&verdict).copied().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reported: usize = self.verdicts.values().sum();
+        let true_causes = self.count(Verdict::True);
+        writeln!(out, "Time: {:.0?}", self.started.elapsed())?;
+        writeln!(
+            out,
+            "Faults: {}. Clients failed in {}, and status reported {reported}.",
+            self.faults, self.faults_with_failed_clients
+        )?;
+        writeln!(
+            out,
+            "Causes: {true_causes} true ({} %), {} unknown, {} wrong.",
+            true_causes * 100 / reported.max(1),
+            self.count(Verdict::Unknown),
+            self.count(Verdict::Wrong)
+        )?;
+        writeln!(
+            out,
+            "Rounds of ordinary work: {}. Clients failed in {}.",
+            self.work_rounds, self.work_rounds_with_failed_clients
+        )?;
+        writeln!(out, "Slow recoveries: {}", self.slow_recoveries)?;
+        write!(out, "Violations: {:?}", self.violations)
+    }
+}
