@@ -149,6 +149,14 @@ impl Participant {
         }
     }
 
+    /// The client agent, if this agent is one.
+    pub fn client_agent(&self) -> Option<ClientAgent> {
+        match self {
+            Participant::Server(_) => None,
+            Participant::Client(client) => Some(client.agent.clone()),
+        }
+    }
+
     /// Returns the task that serves Consul's agents, if `serve_consul_agents` is set on this
     /// server.
     pub fn serve_consul_agents(&mut self, handle: &Arc<ApiHandle>) -> Option<Task> {
@@ -276,6 +284,7 @@ impl ClientPart {
 
         let mut tasks = JoinSet::new();
         tasks.spawn(agent_task);
+        tasks.spawn(agent.report_connection(&parts.monitoring.outcomes));
         // If a server turns out to belong to another cluster, its gossip tags may be outdated. Get
         // the current ones from that server.
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
@@ -295,6 +304,7 @@ impl ClientPart {
                 port: server_port_access,
                 access: acl.clone(),
                 own: tls.automatic.clone(),
+                outcomes: parts.monitoring.outcomes.clone(),
             };
             tasks.spawn(auto_encrypt.run());
         }

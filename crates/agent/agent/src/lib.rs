@@ -23,6 +23,7 @@ mod rlimit;
 mod run;
 mod sampling;
 mod sd_notify;
+mod self_checks;
 mod signals;
 mod threads;
 mod watch_handlers;

@@ -27,6 +27,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
+use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, PortTest, Tracker};
 
 use crate::rlimit;
 use crate::run::spawn_until;
@@ -49,6 +50,10 @@ pub struct Listeners {
     auto_certificate: Arc<OwnCertificate>,
     limits: ServerLimits,
     sockets: Vec<SocketFile>,
+    outcomes: Outcomes,
+    port_tests: Vec<PortTest>,
+    /// Exists while the certificate of `ports.grpc_tls` cannot be read.
+    grpc_certificate_failure: Option<Tracker>,
 }
 
 impl Listeners {
@@ -80,6 +85,9 @@ impl Listeners {
             auto_certificate,
             limits: limits.clone(),
             sockets: Vec::new(),
+            outcomes: handle.api().monitoring.outcomes.clone(),
+            port_tests: Vec::new(),
+            grpc_certificate_failure: None,
         };
         // Each address is paired with whether it serves HTTPS.
         let http_addresses = network.http.iter().map(|address| (address, false));
@@ -97,6 +105,25 @@ impl Listeners {
             tasks.spawn(serving);
         }
         Ok(listeners)
+    }
+
+    /// Starts to test the DNS ports, which the DNS server has opened.
+    pub fn test_dns_ports(&mut self, config: &RuntimeConfig) {
+        // With port 0, the system has chosen a port that is not known here.
+        for address in config
+            .network
+            .dns
+            .iter()
+            .filter(|address| address.port() != 0)
+        {
+            self.test_port(Port::Dns(*address), "DNS");
+        }
+    }
+
+    fn test_port(&mut self, port: Port, purpose: &str) {
+        let no_service = "";
+        let test = PortTest::start(&self.outcomes, port, no_service, purpose);
+        self.port_tests.push(test);
     }
 
     /// Opens the gRPC ports, and logs a warning for each that cannot be opened. Call this after all
@@ -135,7 +162,7 @@ impl Listeners {
     ///
     /// Problems are logged only if the operator has configured the port explicitly, because the
     /// port also has a default number and may be unused.
-    fn initial_grpc_tls(&self, config: &RuntimeConfig) -> Option<Arc<ServerConfig>> {
+    fn initial_grpc_tls(&mut self, config: &RuntimeConfig) -> Option<Arc<ServerConfig>> {
         let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
         let tls = self.read_grpc_tls(config);
         if config.network.grpc_tls.is_empty() {
@@ -146,8 +173,21 @@ impl Listeners {
         }
         if config.grpc.is_tls_requested {
             log_grpc_tls_closed(tls.as_ref().err());
+            self.report_grpc_certificate(config, tls.as_ref().err());
         }
         None
+    }
+
+    /// Reports why the gRPC certificate is unusable, or ends that report if `error` is `None`.
+    fn report_grpc_certificate(&mut self, config: &RuntimeConfig, error: Option<&Failure>) {
+        self.grpc_certificate_failure = error.map(|error| {
+            let file = config.grpc.tls.cert_file.clone().unwrap_or_default();
+            let activity =
+                Activity::of(Part::Certificate).named(&Path::new(&file).to_string_lossy());
+            let tracker = self.outcomes.tracker(activity);
+            tracker.failed(Cause::Unknown, error);
+            tracker
+        });
     }
 
     /// Reads the gRPC certificate, and builds TLS settings that prefer HTTP/2.
@@ -188,7 +228,9 @@ impl Listeners {
                     TcpListener::from_std(listener)
                 };
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
-                Ok(Listener::Tcp(listener.map_err(to_failure)?, tls))
+                let listener = listener.map_err(to_failure)?;
+                self.test_port(Port::Tcp(listener.local_addr()?), purpose);
+                Ok(Listener::Tcp(listener, tls))
             }
             // `tls` is ignored here, because validation rejects unix sockets with TLS.
             ListenAddress::Unix(path) => {
@@ -223,9 +265,11 @@ impl Listeners {
     /// The HTTPS listeners get `prepared`, the result of `Listeners::prepare`. The gRPC certificate
     /// is read here. If it is unusable, the error is logged and the gRPC port keeps its old
     /// certificate.
-    pub fn replace(&self, prepared: Option<Arc<ServerConfig>>, config: &RuntimeConfig) {
-        if let Some(grpc) = &self.grpc_tls {
-            match self.read_grpc_tls(config) {
+    pub fn replace(&mut self, prepared: Option<Arc<ServerConfig>>, config: &RuntimeConfig) {
+        if let Some(grpc) = self.grpc_tls.clone() {
+            let tls = self.read_grpc_tls(config);
+            self.report_grpc_certificate(config, tls.as_ref().err());
+            match tls {
                 Ok(tls) => drop(grpc.send_replace(tls)),
                 Err(error) => {
                     tracing::error!(

@@ -8,16 +8,18 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tribune_agent_core::RequestError;
 use tribune_base::Failure;
 use tribune_base::listeners::ENDING_TIME_OPTIONAL;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
-use tribune_config::{AgentArgs, Loaded, Machine, Reloaded, RuntimeConfig};
+use tribune_config::{AgentArgs, ConfigErrors, Loaded, Machine, Reloaded, RuntimeConfig};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::lifecycle::{ReloadError, ReloadOutcome};
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
+use tribune_reporting::{Cause, Tracker, cause_of_io};
 
 use crate::configured_services::ReloadableProber;
 use crate::configured_syncs::FileSyncs;
@@ -47,6 +49,7 @@ pub struct Reloader {
     pub files: FileWatch,
     /// A gauge that is 1 after a failed reload, until a reload succeeds.
     pub has_failed: Gauge,
+    pub tracker: Tracker,
 }
 
 impl Reloader {
@@ -57,7 +60,12 @@ impl Reloader {
     pub async fn reload(&mut self) -> Result<ReloadOutcome, ReloadError> {
         sd_notify::reloading();
         tracing::info!("reloading the configuration");
-        let result = self.apply().await.map_err(ReloadError::from);
+        let result = self.apply().await;
+        match &result {
+            Ok(_) => self.tracker.succeeded(),
+            Err(error) => self.tracker.failed(cause_of(error), error),
+        }
+        let result = result.map_err(ReloadError::from);
         self.has_failed.set(result.is_err().into());
         match &result {
             Ok(_) => tracing::info!("configuration reloaded"),
@@ -155,6 +163,19 @@ impl Reloader {
         Ok(ReloadOutcome {
             restart_keys: need_restart,
         })
+    }
+}
+
+/// Returns the cause that the type of a reload's error proves.
+fn cause_of(error: &Failure) -> Cause {
+    if let Some(error) = error.downcast_ref::<std::io::Error>() {
+        return cause_of_io(error);
+    }
+    match error.downcast_ref::<RequestError>() {
+        Some(RequestError::Stopping | RequestError::NotSaved(_)) => Cause::Unknown,
+        Some(_) => Cause::InvalidConfiguration,
+        None if error.is::<ConfigErrors>() => Cause::InvalidConfiguration,
+        None => Cause::Unknown,
     }
 }
 

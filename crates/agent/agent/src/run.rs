@@ -31,11 +31,11 @@ use tribune_config::{
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::audit_lines::sessions::audit_session_ends;
-use tribune_http_api::outcome_reports::report_own;
+use tribune_http_api::outcome_reports::{report_own, report_stop};
 use tribune_http_api::silent_proxies::announce_silent_proxies;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_http_endpoints::{ROUTES, event};
-use tribune_local_services::{CatalogAccess, Local};
+use tribune_local_services::{AgentLinks, Local};
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
 use tribune_membership::own_cluster::Successor;
@@ -44,6 +44,7 @@ use tribune_membership::wan_pool::WanPool;
 use tribune_membership::{LanPool, own_cluster};
 use tribune_metrics::Registry;
 use tribune_replica::agents::CERTIFICATE_END;
+use tribune_reporting::{Activity, Part};
 use tribune_server::mesh::{roots, upkeep};
 use tribune_server::{DataDir, Identity, Server};
 use tribune_state::View;
@@ -63,7 +64,7 @@ use crate::threads::Threads;
 use crate::watch_handlers::Watches;
 use crate::{
     bootstrap_entries, configured_services, configured_syncs, coordinate, data_dir, gauges, mesh,
-    sampling, sd_notify, watch_handlers,
+    sampling, sd_notify, self_checks, watch_handlers,
 };
 
 /// How an agent has ended. Any error has already been printed.
@@ -215,6 +216,7 @@ async fn serve(
     let mut agent = Agent {
         shutdown,
         tasks: JoinSet::new(),
+        reporting: JoinSet::new(),
     };
 
     let opening = async {
@@ -227,6 +229,11 @@ async fn serve(
         if let Some(dir) = dir {
             let watch = data_dir::watch(dir.monitor(), config.role.server, agent.shutdown.clone());
             agent.tasks.spawn(boxed(watch));
+        }
+        if let (Some(dir), Some(path)) = (dir, config.persistent_dir()) {
+            let outcomes = parts.monitoring.outcomes.clone();
+            let tests = self_checks::keep_testing_data_dir(path.into(), dir.monitor(), outcomes);
+            spawn_until(&agent.shutdown, &mut agent.tasks, tests);
         }
         let source = ConfigSource {
             args,
@@ -377,6 +384,8 @@ struct ConfigSource {
 struct Agent {
     shutdown: CancellationToken,
     tasks: JoinSet<()>,
+    /// The task that sends the agent's reports, which stops before the others.
+    reporting: JoinSet<()>,
 }
 
 impl Agent {
@@ -412,15 +421,16 @@ impl Agent {
 
         // Start the agent's own services and checks.
         let prober = Arc::new(ReloadableProber::new(&config)?);
-        let catalog_access = CatalogAccess {
+        let links = AgentLinks {
             tokens: access.tokens.subscribe(),
             name_holder: pool.name_holder(),
+            outcomes: parts.monitoring.outcomes.clone(),
         };
         let local = configured_services::start(
             &config,
             identity,
             cluster.clone(),
-            catalog_access,
+            links,
             prober.clone(),
             shutdown,
             tasks,
@@ -455,7 +465,12 @@ impl Agent {
         // The roster is the list of the mesh proxies that are, or recently were, connected.
         let roster_task = mesh::restore_roster(handle.api(), local.clone()).await;
         spawn_until(shutdown, tasks, roster_task);
-        spawn_announcers(&handle, &local, shutdown, tasks);
+        spawn_announcers(&handle, participant, &local, shutdown, tasks);
+        let api = handle.api();
+        let reload_tracker = api.monitoring.outcomes.tracker(Activity::of(Part::Reload));
+        self_checks::spawn(&api, shutdown, tasks);
+        self.reporting
+            .spawn(boxed(async move { report_own(&api).await }));
 
         // Open the HTTP ports, and start the tasks that depend on the agent's role and settings.
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
@@ -486,6 +501,7 @@ impl Agent {
             executor,
         )
         .await?;
+        listeners.test_dns_ports(&config);
         // A client agent must catch up on the catalog writes that it missed without a server.
         participant.sync_after_loss(local.clone());
 
@@ -513,6 +529,7 @@ impl Agent {
             load_balancers,
             files,
             has_failed: registry.gauge("agent.reload.failed", Vec::new()),
+            tracker: reload_tracker,
         })
     }
 
@@ -528,6 +545,9 @@ impl Agent {
         outcome: Result<(), Failure>,
         must_leave: bool,
     ) -> Result<(), Failure> {
+        // The last report comes first, because a server that has left cannot reach the leader.
+        self.reporting.shutdown().await;
+        report_stop(&reloader.handle.api()).await;
         if must_leave {
             participant.cluster().leave().await;
             let Membership { lan, wan, .. } = &reloader.handle.api().membership;
@@ -557,16 +577,17 @@ impl Agent {
 /// Starts the tasks that tell other agents about this agent and its mesh proxies.
 fn spawn_announcers(
     handle: &ApiHandle,
+    participant: &Participant,
     local: &Local,
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
-    let api = handle.api();
-    spawn_until(shutdown, tasks, async move { report_own(&api).await });
     spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
-    // Sets a gossip tag while a client agent cannot reach any server that is alive.
-    let cut_off = configured_services::cut_off::announce(handle.api());
-    spawn_until(shutdown, tasks, cut_off);
+    if let Some(agent) = participant.client_agent() {
+        // Sets a gossip tag while the agent cannot reach any server that is alive.
+        let cut_off = configured_services::cut_off::announce(handle.api(), agent);
+        spawn_until(shutdown, tasks, cut_off);
+    }
     let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
     spawn_until(shutdown, tasks, silent_proxies);
 }

@@ -17,11 +17,10 @@ use tribune_state::acl::{
     AclSettings, AgentTokens, Caller, Credential, Permissions, Resolver, TokenRules, templates,
 };
 
+use crate::node_token::NodeToken;
+
 /// The file in the data directory that stores the tokens set through the API, in Consul's format.
 pub const TOKENS_FILE: &str = "acl-tokens.json";
-/// With the setting `auto_encrypt.token`, a client agent generates the secret of its own ACL token.
-/// This is the file in the data directory that stores that secret.
-const NODE_TOKEN_FILE: &str = "node-token";
 
 /// The name of one of the agent's tokens, as in `acl.tokens`.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +78,7 @@ pub struct AgentAccess {
     is_server: bool,
     /// The node's own token, which exists if `auto_encrypt.token` is set. It is the fallback for
     /// the `agent` and `dns` tokens.
-    node_token: Caller,
+    node_token: NodeToken,
     /// Where tokens set through the API are saved, or `None` if they are not persisted.
     file: Option<PathBuf>,
     secrets: Mutex<SecretsBySource>,
@@ -122,7 +121,7 @@ impl AgentAccess {
         let access = AgentAccess {
             resolver,
             is_server: config.role.server,
-            node_token: node_token(config)?,
+            node_token: NodeToken::open(config)?,
             file,
             secrets,
             ..Self::default()
@@ -208,10 +207,10 @@ impl AgentAccess {
         let agent = if self.is_server && self.resolver.settings.is_enabled {
             Caller::Server
         } else {
-            agent.or(&self.node_token)
+            agent.or(&self.node_token.caller)
         };
         let dns = if default.is_anonymous() {
-            dns.or(&self.node_token)
+            dns.or(&self.node_token.caller)
         } else {
             dns
         };
@@ -232,6 +231,11 @@ impl AgentAccess {
     pub fn agent_token(&self) -> Caller {
         let tokens = self.tokens.borrow();
         tokens.agent.or(&tokens.default)
+    }
+
+    /// True if the agent token is the one that the agent made up for its first node name.
+    pub fn uses_first_node_token(&self) -> bool {
+        self.node_token.is_for_first_name && self.agent_token() == self.node_token.caller
     }
 
     pub fn dns_token(&self) -> Caller {
@@ -290,32 +294,6 @@ fn configured_secret(config: &RuntimeConfig, kind: &str) -> Credential {
         .get::<String>(&format!("acl.tokens.{kind}"))
         .as_str()
         .into()
-}
-
-/// Returns the node's own token, and generates it on the first start. The secret is written to
-/// disk before any server learns it, so that a crash cannot lose it.
-fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
-    let has_auto_encrypt_token = !config
-        .settings
-        .get::<String>("auto_encrypt.token")
-        .is_empty();
-    if !has_auto_encrypt_token || !has_auto_encrypt(config) {
-        return Ok(Caller::Anonymous);
-    }
-    let Some(data_dir) = &config.role.data_dir else {
-        return Ok(Caller::Anonymous);
-    };
-
-    let file = data_dir.join(NODE_TOKEN_FILE);
-    let saved = read_text(&file)
-        .map_err(|error| io::Error::other(format!("cannot read {file:?}: {error}")))?;
-    if let Some(secret) = saved {
-        return Ok(secret.trim().into());
-    }
-
-    let secret = new_id();
-    private_file::write(&file, secret.as_bytes())?;
-    Ok(secret.as_str().into())
 }
 
 /// Reads a text file that contains secrets. Returns `None` if the file does not exist.

@@ -7,6 +7,7 @@ pub mod agent_tokens;
 pub mod initial_file;
 pub mod login;
 pub mod missing_tokens;
+pub mod node_token;
 #[cfg(test)]
 mod tests;
 pub mod token_tasks;

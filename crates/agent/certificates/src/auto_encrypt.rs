@@ -21,12 +21,16 @@ use tribune_base::clock::{now_s, sleep_during};
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::{Task, spawn_blocking};
 use tribune_client_agent::{ClientAgent, NoCertificate};
-use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait};
 use tribune_config::RuntimeConfig;
 use tribune_disk::private_file;
+use tribune_outcomes::ISSUED_CERTIFICATE;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::{CertificateInfo, EarlyCertificate, OwnCertificate, Validity, built_in};
+use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
 use tribune_rpc::PortAccess;
+use tribune_state::acl::Denial;
+use tribune_state::mesh_ca::BACKDATING_S;
 use tribune_state::{Caller, Index, Source, query};
 
 use super::expiry;
@@ -44,6 +48,8 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 /// The shortest random pause before a certificate is renewed. All agents may need a renewal at
 /// once, as when the CA's root changes.
 const RANDOM_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How often the agent checks whether a certificate that was not valid has become so.
+const VALIDITY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two queries for the CA roots.
 const ROOTS_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait of one blocking query for the CA roots.
@@ -59,6 +65,7 @@ pub struct AutoEncrypt {
     pub access: Arc<AgentAccess>,
     /// The certificate that the agent currently presents.
     pub own: Arc<OwnCertificate>,
+    pub outcomes: Outcomes,
 }
 
 /// Returns a warning if the servers will refuse to sign the names in `auto_encrypt.dns_san`. Such
@@ -96,8 +103,10 @@ impl AutoEncrypt {
         // meanwhile keeps using its current one.
         let mut early = EarlyCertificate::default();
         let mut has_warned = false;
+        let activity = Activity::of(Part::Certificate).named(ISSUED_CERTIFICATE);
+        let tracker = self.outcomes.tracker(activity);
         loop {
-            self.renew(&mut early).await;
+            self.renew(&mut early, &tracker).await;
             let is_valid = self.has_valid_certificate();
             if is_valid {
                 tracing::info!("got a certificate from the servers");
@@ -113,11 +122,17 @@ impl AutoEncrypt {
             let Some(current) = expiry::of_auto_encrypt(&self.own) else {
                 continue;
             };
+            if is_valid {
+                tracker.succeeded();
+            } else {
+                self.report(&tracker, wrong_clock(&current.info, now_s()));
+            }
             tokio::select! {
                 () = await_due(&current.info) => {}
                 () = self.await_new_root(&current.info.issuer) => {}
                 () = self.port.certificate_refused.notified() => {}
                 () = self.await_token_loss() => {}
+                () = self.await_validity(), if !is_valid => {}
             }
             // The random pause spreads out the requests of all agents. It also prevents a busy loop
             // if a server keeps refusing this agent's certificates.
@@ -128,19 +143,31 @@ impl AutoEncrypt {
     /// Reads the certificate from the data directory. Returns `None` if there is none, or if it has
     /// expired or belongs to another node.
     fn saved_certificate(&self) -> Option<Arc<CertifiedKey>> {
-        let file = self.file()?;
-        let pem = private_file::read(&file).ok().flatten()?;
-        let (certificate, info) = parse(&pem)?;
+        let (certificate, info) = self.read_file()?;
         let is_usable =
             info.not_after_s > now_s() && built_in::is_of_node(&info, &self.config.node.name);
         is_usable.then_some(certificate)
     }
 
+    fn read_file(&self) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
+        let pem = private_file::read(&self.file()?).ok().flatten()?;
+        parse(&pem)
+    }
+
     /// Requests a new certificate, and retries until the agent has one.
-    async fn renew(&self, early: &mut EarlyCertificate<String>) {
+    async fn renew(&self, early: &mut EarlyCertificate<String>, tracker: &Tracker) {
         let mut delay = RETRY_DELAY_MIN;
         let mut logged_reason = String::new();
         while let Err(error) = self.request(early).await {
+            // If a renewal fails while the cluster is down, the certificate is not the problem.
+            let is_refused = matches!(error, NoCertificate::Refused(..));
+            if is_refused || !self.has_valid_certificate() || self.agent.contact().known_leader {
+                let failure = Failure {
+                    cause: self.cause_of(&error).await,
+                    error: format!("this agent cannot get a certificate: {error}"),
+                };
+                self.report(tracker, failure);
+            }
             if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {
                 // Waiting for the first certificate is normal while a cluster starts. A failed
                 // renewal deserves a warning, because the current certificate will expire.
@@ -159,6 +186,47 @@ impl AutoEncrypt {
             sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
         }
+    }
+
+    /// Reports a failure. If the agent has no server, this is also the reason for that.
+    fn report(&self, tracker: &Tracker, failure: Failure) {
+        tracker.failed(failure.cause.clone(), &failure.error);
+        if self.agent.current_server().is_none() {
+            self.agent.explain_no_server(failure);
+        }
+    }
+
+    /// Returns what is known about the cause of `error`. A server's refusal has no code, so the
+    /// agent looks at its own token and name.
+    async fn cause_of(&self, error: &NoCertificate) -> Cause {
+        if !matches!(error, NoCertificate::Refused(..)) {
+            return error.cause();
+        }
+        if self.agent.current_server().is_none() {
+            let previous = self.previous_name();
+            return previous.map_or(Cause::Unknown, |previous| Cause::NodeRenamed { previous });
+        }
+        let permissions = self
+            .agent
+            .permissions(self.access.agent_token(), Consistency::Stale);
+        match permissions.await {
+            Err(ClusterError::Denied(Denial::UnknownToken)) => Cause::TokenNotFound {
+                token: TokenUse::Agent,
+            },
+            _ => Cause::Unknown,
+        }
+    }
+
+    /// Returns the name in the saved certificate, if it differs from the node's, and the agent
+    /// still uses the token that it had under that name.
+    fn previous_name(&self) -> Option<String> {
+        let (_, saved) = self.read_file()?;
+        if built_in::is_of_node(&saved, &self.config.node.name)
+            || !self.access.uses_first_node_token()
+        {
+            return None;
+        }
+        built_in::node_of(&saved).map(str::to_owned)
     }
 
     fn has_valid_certificate(&self) -> bool {
@@ -236,6 +304,13 @@ impl AutoEncrypt {
         }
     }
 
+    /// Waits until the certificate is valid by this machine's clock, as after a correction of it.
+    async fn await_validity(&self) {
+        while !self.has_valid_certificate() {
+            sleep(VALIDITY_PAUSE).await;
+        }
+    }
+
     /// Waits until the subject of the CA's active root differs from `issuer`.
     async fn await_new_root(&self, issuer: &str) {
         let cluster: &dyn Cluster = &self.agent;
@@ -275,6 +350,18 @@ impl AutoEncrypt {
         let data_dir = self.config.role.data_dir.as_ref()?;
         Some(data_dir.join(FILE))
     }
+}
+
+/// Describes a certificate that a server has just signed, but that is not valid at `now_s`.
+fn wrong_clock(certificate: &CertificateInfo, now_s: i64) -> Failure {
+    let signed_at_s = certificate
+        .not_before_s
+        .saturating_add_unsigned(BACKDATING_S);
+    let cause = Cause::ClockOffset {
+        seconds: now_s.saturating_sub(signed_at_s),
+    };
+    let message = "a new certificate from the servers is not valid by this machine's clock";
+    Failure::new(cause, &message)
 }
 
 /// Returns a random time between one and two times `RANDOM_PAUSE_MIN`.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use tokio::net::TcpStream;
 use tribune_client::{Cause, io_text, race};
+use tribune_reporting::cause_of_io;
 
 use super::resolve::{ResolveError, Resolver};
 
@@ -24,6 +25,17 @@ pub(super) enum ConnectError {
     },
     #[error("{0}")]
     Tls(Cause),
+}
+
+impl ConnectError {
+    /// Returns a cause if the agent could not even try to connect.
+    pub fn obstacle(&self) -> Option<tribune_reporting::Cause> {
+        let ConnectError::Unreachable { error, .. } = self else {
+            return None;
+        };
+        Some(cause_of_io(error))
+            .filter(|cause| *cause == tribune_reporting::Cause::TooManyOpenFiles)
+    }
 }
 
 /// Connects to `host:port`. If the name has several addresses, they are tried with staggered

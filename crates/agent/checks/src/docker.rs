@@ -26,6 +26,7 @@ use tribune_agent_core::{DockerProbe, ProbeOutcome};
 use tribune_client::io_text;
 use tribune_os::posix::{Pid, Signal, kill_process, kill_process_group};
 use tribune_os::process::has_arguments;
+use tribune_reporting::{Cause, cause_of_file, cause_of_io};
 
 use super::dial::ConnectError;
 use super::output::Tail;
@@ -102,6 +103,21 @@ pub(super) enum EngineError {
     CannotKill,
 }
 
+impl EngineError {
+    /// Returns a cause if the agent cannot reach the engine, and so can run no Docker check.
+    pub fn obstacle(&self) -> Option<Cause> {
+        let EngineError::Unreachable { cause, .. } = self else {
+            return None;
+        };
+        Some(match cause {
+            TransportError::UnknownScheme => Cause::InvalidConfiguration,
+            TransportError::Socket(error) => cause_of_file(error),
+            TransportError::Tcp(ConnectError::Unreachable { error, .. }) => cause_of_io(error),
+            TransportError::Tcp(_) => Cause::Unknown,
+        })
+    }
+}
+
 /// Why the agent cannot connect to the Docker Engine.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TransportError {
@@ -133,10 +149,10 @@ pub(super) async fn probe(
     let state = run.exec.state(prober).await?;
     // The program has exited, so dropping `run` has nothing to kill.
     run.mark = None;
-    Ok(ProbeOutcome {
-        status: of_exit_code(state.exit_code),
-        output: decoder.tail.text(),
-    })
+    Ok(ProbeOutcome::new(
+        of_exit_code(state.exit_code),
+        decoder.tail.text(),
+    ))
 }
 
 /// The engine's id for one execution of a program in a container.

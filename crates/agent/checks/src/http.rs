@@ -76,6 +76,16 @@ pub(super) enum RequestError {
     TooManyRedirects,
 }
 
+impl RequestError {
+    /// Returns a cause if the agent could not even try to send the request.
+    pub fn obstacle(&self) -> Option<tribune_reporting::Cause> {
+        match self {
+            RequestError::Connect(error) => error.obstacle(),
+            _ => None,
+        }
+    }
+}
+
 /// Formats an error as Go's HTTP client does: the capitalised method, the URL, and then the cause.
 pub(super) fn failure(probe: &HttpProbe, error: &RequestError) -> String {
     let mut letters = probe.method.chars();
@@ -350,8 +360,8 @@ fn judge(probe: &HttpProbe, answer: &Answer) -> ProbeOutcome {
     let url = &probe.url;
     let code = code.as_u16();
     let body = String::from_utf8_lossy(&answer.body);
-    ProbeOutcome {
+    ProbeOutcome::new(
         status,
-        output: format!("HTTP {method} {url}: {code} {reason} Output: {body}"),
-    }
+        format!("HTTP {method} {url}: {code} {reason} Output: {body}"),
+    )
 }

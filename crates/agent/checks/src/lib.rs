@@ -20,13 +20,14 @@ mod url;
 use std::future::Future;
 use std::sync::Arc;
 
-use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout_at};
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsProbe};
 use tribune_api::duration::GoDuration;
 use tribune_client::wire::Stream;
+use tribune_reporting::Cause;
 use tribune_state::catalog::CheckStatus;
 
 use self::dial::ConnectError;
@@ -106,16 +107,14 @@ impl SocketProber {
             on_timeout,
             probing,
         } = self.prepare(request, deadline);
-        let ProbeOutcome { status, output } = match timeout_at(deadline, probing).await {
+        let mut outcome = match timeout_at(deadline, probing).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(message)) => critical(message),
             Err(_elapsed) => on_timeout,
         };
         // API clients can read the output, so it must not contain a password from the target's URL.
-        ProbeOutcome {
-            status,
-            output: url::hide_password(target, output),
-        }
+        outcome.output = url::hide_password(target, outcome.output);
+        outcome
     }
 
     /// Chooses the probe for the request's kind of check.
@@ -131,19 +130,23 @@ impl SocketProber {
                     end: deadline,
                 };
                 let on_timeout = critical(http::failure(probe, &http::RequestError::Overdue));
-                let failed = |error| http::failure(probe, &error);
+                let probing = http::probe(probe, self, body_limits)
+                    .unwrap_or_else(|error| failed(http::failure(probe, &error), error.obstacle()));
                 PreparedProbe {
                     target: &probe.url,
                     on_timeout,
-                    probing: Box::pin(http::probe(probe, self, body_limits).map_err(failed)),
+                    probing: Box::pin(probing.map(Ok)),
                 }
             }
             ProbeSpec::Tcp(probe) => {
                 let on_timeout = critical(format!("dial tcp {}: i/o timeout", probe.address));
+                let probing = self
+                    .tcp(probe)
+                    .unwrap_or_else(|error| failed(error.to_string(), error.obstacle()));
                 PreparedProbe {
                     target: &probe.address,
                     on_timeout,
-                    probing: Box::pin(self.tcp(probe).map_err(|error| error.to_string())),
+                    probing: Box::pin(probing.map(Ok)),
                 }
             }
             ProbeSpec::Udp(address) => {
@@ -184,12 +187,12 @@ impl SocketProber {
                 probing: Box::pin(script::probe(args, bytes_max)),
             },
             ProbeSpec::Docker(probe) => {
-                let probing = docker::probe(probe, self, bytes_max);
-                let probing = probing.map_err(|error| format!("docker: {error}"));
+                let probing = docker::probe(probe, self, bytes_max)
+                    .unwrap_or_else(|error| failed(format!("docker: {error}"), error.obstacle()));
                 PreparedProbe {
                     target: &self.engine.address,
                     on_timeout: timed_out(),
-                    probing: Box::pin(probing),
+                    probing: Box::pin(probing.map(Ok)),
                 }
             }
         }
@@ -237,16 +240,18 @@ async fn drive<W: Future>(connection: impl Future, work: W) -> W::Output {
 }
 
 fn passing(output: String) -> ProbeOutcome {
-    ProbeOutcome {
-        status: CheckStatus::Passing,
-        output,
-    }
+    ProbeOutcome::new(CheckStatus::Passing, output)
 }
 
 fn critical(output: String) -> ProbeOutcome {
+    ProbeOutcome::new(CheckStatus::Critical, output)
+}
+
+/// The outcome of a probe that has failed, or that `obstacle` has kept from running.
+fn failed(output: String, obstacle: Option<Cause>) -> ProbeOutcome {
     ProbeOutcome {
-        status: CheckStatus::Critical,
-        output,
+        obstacle,
+        ..critical(output)
     }
 }
 

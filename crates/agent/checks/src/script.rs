@@ -10,8 +10,10 @@ use std::time::Duration;
 use tokio::process::Command;
 use tribune_agent_core::ProbeOutcome;
 use tribune_client::io_text;
+use tribune_reporting::cause_of_file;
 use tribune_state::catalog::CheckStatus;
 
+use super::failed;
 use super::output::Tail;
 
 /// Runs the program. Dropping the future kills it. The error is the check's output.
@@ -22,21 +24,21 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     let no_input = b"";
     let no_time_limit = Duration::MAX;
     let mut tail = Tail::new(bytes_max);
-    let exit_status =
-        tribune_subprocess::run(command, no_input, no_time_limit, |bytes| tail.push(bytes))
-            .await
-            .map_err(|error| spawn_failure(program, &error))?
-            .ok_or("it did not exit")?;
+    let run = tribune_subprocess::run(command, no_input, no_time_limit, |bytes| tail.push(bytes));
+    let exit_status = match run.await {
+        Ok(status) => status.ok_or("it did not exit")?,
+        Err(error) => {
+            let output = spawn_failure(program, &error);
+            return Ok(failed(output, Some(cause_of_file(&error))));
+        }
+    };
     let mut output = tail.text();
     if output.is_empty()
         && let Some(signal) = exit_status.signal()
     {
         output = format!("signal: {signal}");
     }
-    Ok(ProbeOutcome {
-        status: of_exit_code(exit_status.code()),
-        output,
-    })
+    Ok(ProbeOutcome::new(of_exit_code(exit_status.code()), output))
 }
 
 /// The check's output for a program that could not be started. A name without a slash is searched

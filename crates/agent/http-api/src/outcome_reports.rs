@@ -1,12 +1,18 @@
 //! Sends reports of outcomes to the leader: the agent's own, and those that it passes on for a
 //! balancer. See ADR 44.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
 use tribune_cluster::{ClusterError, OutcomeReport, Signal, SignalOutcome};
 use tribune_outcomes::{Report, Reporter, ReporterKind};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_state::Caller;
 
 use crate::Api;
+
+/// How long a stopping agent waits for the leader to accept its last report.
+const LAST_REPORT_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// Identifies this agent in its reports.
 pub fn own_reporter(api: &Api) -> Reporter {
@@ -21,8 +27,25 @@ pub fn own_reporter(api: &Api) -> Reporter {
 /// Samples and reports this agent's outcomes until the future is dropped.
 pub async fn report_own(api: &Api) {
     let reporter = own_reporter(api);
-    let send = |report| Box::pin(send(api, report)) as _;
+    let send = |report| Box::pin(send_if_connected(api, report)) as _;
     keep_reporting(&api.monitoring.outcomes, &reporter, &send).await;
+}
+
+/// Tells the leader that this agent is stopping, so that it does not count as silent. Call this
+/// after the future of [`report_own`] was dropped.
+pub async fn report_stop(api: &Api) {
+    let last = send_if_connected(api, Report::last_of(own_reporter(api)));
+    let _ = timeout(LAST_REPORT_TIME_MAX, last).await;
+}
+
+/// Sends a report only if it can arrive now. One that waited for a leader would describe an outage
+/// that is over.
+async fn send_if_connected(api: &Api, report: Report) -> Delivery {
+    if api.cluster.contact().known_leader {
+        send(api, report).await
+    } else {
+        Delivery::Failed
+    }
 }
 
 /// Sends a report to the leader. It carries no token, because a token may be what has failed.

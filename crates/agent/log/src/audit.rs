@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tribune_base::Failure;
 use tribune_base::task::spawn_thread;
 use tribune_config::runtime::{AuditConfig, AuditSink};
+use tribune_reporting::{Activity, Outcomes, Part, Tracker, cause_of_file};
 
 use super::file::{ClockReading, LogFile, Rotation};
 
@@ -56,6 +57,7 @@ struct Sink {
     /// The number of lines that are in the file. A caller that waits for its line compares this
     /// with `Queue::added`.
     lines_written: watch::Sender<u64>,
+    tracker: OnceLock<Tracker>,
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +111,7 @@ impl AuditLog {
                 queue: Mutex::default(),
                 has_lines: Condvar::new(),
                 lines_written: watch::Sender::new(0),
+                tracker: OnceLock::new(),
             });
             let failed =
                 |error| format!("cannot open the audit log {:?}: {error}", sink.config.path);
@@ -123,6 +126,14 @@ impl AuditLog {
             sinks,
             has_reads: config.has_reads,
         })
+    }
+
+    /// Reports the outcomes of all further writes.
+    pub fn report_to(&self, outcomes: &Outcomes) {
+        for sink in &self.sinks {
+            let activity = Activity::of(Part::Disk).named(&sink.config.path.to_string_lossy());
+            sink.tracker.get_or_init(|| outcomes.tracker(activity));
+        }
     }
 
     pub fn is_on(&self) -> bool {
@@ -287,12 +298,16 @@ impl Sink {
 
     /// Records a fault of the audit log file, and logs `error` unless the file already had one.
     fn report_fault(&self, fault: Fault, error: &io::Error) {
+        let path = self.config.path.display();
+        if let Some(tracker) = self.tracker.get() {
+            let message = format!("cannot write the audit log {path}: {error}");
+            tracker.failed(cause_of_file(error), &message);
+        }
         let mut queue = self.queue();
         let had_fault = queue.fault.replace(fault).is_some();
         if had_fault {
             return;
         }
-        let path = self.config.path.display();
         let effect = if self.config.is_enforced {
             "are refused"
         } else {
@@ -308,6 +323,9 @@ impl Sink {
     /// also logged if there was no fault but lines were dropped from a full write queue, so that
     /// the operator learns how many were lost.
     fn report_success(&self) {
+        if let Some(tracker) = self.tracker.get() {
+            tracker.succeeded();
+        }
         let mut queue = self.queue();
         let had_fault = queue.fault.take().is_some();
         let lost_lines = std::mem::take(&mut queue.dropped);

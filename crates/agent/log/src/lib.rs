@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use tracing::Level;
 use tribune_base::Failure;
 use tribune_config::runtime::{LogConfig, LogLevel};
+use tribune_reporting::Tracker;
 
 pub use self::file::agent_log_path as file_of_agent;
 use self::format::Line;
@@ -162,6 +163,11 @@ impl Log {
             listener,
             lines,
         })
+    }
+
+    /// Tells `tracker` whether the log file can be written, once all earlier lines have been tried.
+    pub fn report_file(&self, tracker: &Tracker) {
+        self.0.writer.report_file(tracker);
     }
 
     /// Waits until all earlier lines are written, but no longer than `FLUSH_TIME_MAX`.

@@ -3,7 +3,7 @@
 //! Invariant: the thread writes lines in the order of the queue.
 
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tracing::Level;
 use tribune_base::Failure;
 use tribune_base::task::spawn_thread;
 use tribune_config::runtime::LogConfig;
+use tribune_reporting::{Tracker, cause_of_file};
 
 use super::file::{ClockReading, LogFile, Rotation, agent_log_path};
 use super::format::Line;
@@ -24,7 +25,7 @@ const QUEUE_LINES_MAX: usize = 8192;
 
 /// The destinations of lines besides the standard output.
 pub(super) struct Sinks {
-    file: Option<LogFile>,
+    file: Option<FileSink>,
     syslog: Option<Syslog>,
 }
 
@@ -37,7 +38,11 @@ impl Sinks {
             Ok(None)
         };
         let file = match &config.file {
-            Some(path) => Some(open_file(path, config)?),
+            Some(path) => Some(FileSink {
+                path: agent_log_path(path),
+                file: open_file(path, config)?,
+                lost_line: None,
+            }),
             None => None,
         };
         let syslog =
@@ -47,14 +52,41 @@ impl Sinks {
 
     fn write(&mut self, job: &Job) {
         let mut out = io::stdout().lock();
-        // Write errors are ignored, because there is nowhere to log them.
+        // An error is ignored, because there is nowhere to log it.
         let _ = out.write_all(&job.bytes).and_then(|()| out.flush());
         if let Some(file) = &mut self.file {
-            let _ = file.write(&job.bytes, ClockReading::now());
+            file.write(&job.bytes);
         }
         if let (Some(syslog), Some(text)) = (&mut self.syslog, &job.syslog) {
             syslog.write(job.level, text);
         }
+    }
+}
+
+struct FileSink {
+    path: PathBuf,
+    file: LogFile,
+    /// The last line, if it could not be written.
+    lost_line: Option<Bytes>,
+}
+
+impl FileSink {
+    fn write(&mut self, line: &Bytes) {
+        let written = self.file.write(line, ClockReading::now());
+        self.lost_line = written.is_err().then(|| line.clone());
+    }
+
+    /// Reports whether the file can be written. This retries the last line if it was lost, because
+    /// a quiet agent may log no other line that would show a repair.
+    fn report(&mut self, tracker: &Tracker) {
+        if let Some(line) = &self.lost_line
+            && let Err(error) = self.file.write(line, ClockReading::now())
+        {
+            let message = format!("cannot write the log {}: {error}", self.path.display());
+            return tracker.failed(cause_of_file(&error), &message);
+        }
+        self.lost_line = None;
+        tracker.succeeded();
     }
 }
 
@@ -82,6 +114,8 @@ enum Request {
     Write(Job),
     /// Asks the thread to reply once it has written all earlier lines.
     Flush(SyncSender<()>),
+    /// Asks the thread to report whether the log file can be written.
+    Report(Tracker),
 }
 
 /// A handle for queueing log lines, which a background thread then writes out.
@@ -107,6 +141,11 @@ impl Writer {
                     Request::Flush(done) => {
                         // The caller may have stopped waiting.
                         let _ = done.try_send(());
+                    }
+                    Request::Report(tracker) => {
+                        if let Some(file) = &mut sinks.file {
+                            file.report(&tracker);
+                        }
                     }
                 }
             }
@@ -137,6 +176,12 @@ impl Writer {
         });
     }
 
+    /// Makes the thread tell `tracker` whether the log file can be written. Does nothing while the
+    /// queue is full.
+    pub fn report_file(&self, tracker: &Tracker) {
+        let _ = self.queue.try_send(Request::Report(tracker.clone()));
+    }
+
     /// Waits up to `limit` until all queued log lines are written. To do so, it adds a marker to
     /// the queue. If the queue is full, it returns at once, because waiting for room could take
     /// longer than `limit`.
@@ -145,5 +190,46 @@ impl Writer {
         if self.queue.try_send(Request::Flush(done_sender)).is_ok() {
             let _ = done_receiver.recv_timeout(limit);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use tribune_reporting::{Activity, Cause, Outcomes, Part};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_line_is_reported_and_written_after_a_repair() {
+        let directory = std::env::temp_dir().join(format!("tribune-lost-{}", std::process::id()));
+        let path = directory.join("agent.log");
+        let at_every_line = Rotation {
+            age_max: Duration::ZERO,
+            bytes_max: 1,
+            files_max: 0,
+            mode: 0o600,
+        };
+        let mut sink = FileSink {
+            file: LogFile::open(&path, at_every_line, ClockReading::now()).unwrap(),
+            path: path.clone(),
+            lost_line: None,
+        };
+        let outcomes = Outcomes::default();
+        let tracker = outcomes.tracker(Activity::of(Part::Disk));
+        sink.write(&Bytes::from("first\n"));
+
+        fs::remove_file(&path).unwrap();
+        sink.write(&Bytes::from("second\n"));
+        sink.report(&tracker);
+        outcomes.sample();
+        let last_failure = outcomes.activities().remove(0).last_failure.unwrap();
+        assert_eq!(last_failure.failure.cause, Cause::FileMissing);
+
+        fs::write(&path, "").unwrap();
+        sink.report(&tracker);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "second\n");
+        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -30,7 +30,7 @@ use crate::{catalog_tokens, size_limits};
 
 /// A row of the catalog to write or to remove: the node, one of its services, or one of its checks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Item {
+pub enum Item {
     /// The node's own row.
     Node,
     Service(ServiceId),
@@ -91,12 +91,21 @@ pub(crate) struct AntiEntropy {
     /// The address of another live agent that uses this agent's node name, and possibly its node id
     /// too.
     name_holder: Option<String>,
-    /// When this agent first found that another agent uses its node name. Reset as soon as a read
-    /// of the catalog finds no such conflict.
-    name_taken_since: Option<Duration>,
+    /// Set while another agent uses this node's name. Reset as soon as a read of the catalog finds
+    /// no such conflict.
+    pub name_conflict: Option<NameConflict>,
     /// The items whose write to the catalog has failed. A failed write may still be applied later,
     /// so they are written again even if the catalog looks correct.
     uncertain: SortedSet<Item>,
+}
+
+/// Another live agent uses this node's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NameConflict {
+    /// The address of the other agent.
+    pub address: String,
+    /// When this agent first found the conflict.
+    pub since: Duration,
 }
 
 /// A read of the catalog that is under way.
@@ -182,6 +191,10 @@ impl AntiEntropy {
 
     pub fn items_under_way(&self) -> impl Iterator<Item = &Item> {
         self.under_way.iter().map(|(_, item)| item)
+    }
+
+    pub fn queued_items(&self) -> impl Iterator<Item = &Item> {
+        self.queue.values()
     }
 
     /// The queue position of the oldest local change that has not reached the catalog yet, because
@@ -485,7 +498,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     if let Some(address) = name_holder {
         return on_name_taken(state, address);
     }
-    state.sync.name_taken_since = None;
+    state.sync.name_conflict = None;
 
     let is_full = purpose == ReadPurpose::FullSync;
     let node = snapshot.node.as_ref();
@@ -520,8 +533,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
 /// Pauses writes because the agent at `address` uses this node's name. Reports the conflict once it
 /// has lasted for `NAME_TAKEN_GRACE`.
 fn on_name_taken(state: &mut State, address: String) {
-    let taken_since = *state.sync.name_taken_since.get_or_insert(state.now);
-    if state.now >= taken_since + NAME_TAKEN_GRACE {
+    let earlier = state.sync.name_conflict.as_ref();
+    let since = earlier.map_or(state.now, |conflict| conflict.since);
+    state.sync.name_conflict = Some(NameConflict {
+        address: address.clone(),
+        since,
+    });
+    if state.now >= since + NAME_TAKEN_GRACE {
         state
             .effects
             .push(Effect::Note(Note::NameTaken { address }));

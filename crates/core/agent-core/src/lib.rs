@@ -14,9 +14,11 @@
 mod anti_entropy;
 mod authorize;
 pub mod cache;
+mod catalog_progress;
 mod catalog_tokens;
 mod changes;
 mod check;
+pub mod clock_comparison;
 mod declare;
 mod diagnostics;
 mod effect;
@@ -44,6 +46,8 @@ use tribune_sorted::SortedMap;
 use tribune_state::acl::{AgentTokens, Caller, Denial, Permissions};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
+pub use self::anti_entropy::{Item as CatalogItem, NameConflict};
+pub use self::catalog_progress::CatalogProgress;
 pub use self::changes::{ChangedField, changed_fields};
 pub use self::check::flap::FlapSettings;
 pub use self::check::probe::{
@@ -204,6 +208,17 @@ impl AgentCore {
     /// Lists the registered services and checks with the tokens that write them to the catalog.
     pub fn registrations(&self) -> Vec<Registration> {
         catalog_tokens::registrations(&self.state)
+    }
+
+    /// Shows what the agent is writing to the catalog, and what keeps it from doing so.
+    pub fn catalog_progress(&self) -> CatalogProgress<'_> {
+        CatalogProgress { state: &self.state }
+    }
+
+    /// True if `generation` is the number of the check's current registration.
+    pub fn has_check(&self, id: &CheckId, generation: u64) -> bool {
+        let check = self.state.checks.get(id);
+        check.is_some_and(|check| check.generation == generation)
     }
 
     /// True while the agent keeps retrying a catalog write that ACLs have denied, whether of its

@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The name of the [`Part::Certificate`] activity for the certificate that the servers issue to a
+/// client agent. The operator has no file for it.
+pub const ISSUED_CERTIFICATE: &str = "auto_encrypt";
+
 /// One thing that a part of Tribune does again and again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -64,13 +68,15 @@ pub enum Part {
 
     /// The job that tests whether a port can be reached. The name is the listener's address.
     Listener,
-    /// The job that writes an agent's services and checks to the catalog.
+    /// The job that writes an agent's services and checks to the catalog. The activities `reads`
+    /// and `writes` cover its requests as such. One without a name covers rejected writes.
     AntiEntropy,
     /// The job that runs health checks. It fails if it cannot run one, not if a check is critical.
+    /// The name is the check's id.
     Checks,
     /// The job that keeps a client agent connected to a server.
     ServerConnection,
-    /// The job that joins a gossip pool.
+    /// The job that joins a gossip pool. The name is the node's if another agent has it too.
     Join,
     /// Writes to the data directory, or to the file that is named.
     Disk,
@@ -78,7 +84,8 @@ pub enum Part {
     Clock,
     /// The job that reloads the configuration.
     Reload,
-    /// The job that reads, orders or renews the named certificate.
+    /// The job that reads, orders or renews the named certificate. An agent's own certificate is
+    /// named by its file, or [`ISSUED_CERTIFICATE`].
     Certificate,
     /// The job that keeps a load balancer's routes and instances up to date. The name is the
     /// balancer's address.

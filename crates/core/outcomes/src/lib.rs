@@ -19,7 +19,7 @@ mod record;
 mod report;
 mod schedule;
 
-pub use self::activity::{Activity, Part};
+pub use self::activity::{Activity, ISSUED_CERTIFICATE, Part};
 pub use self::board::{Board, KnownReport};
 pub use self::cause::{Cause, Failure, TokenUse};
 pub use self::list::ActivityList;

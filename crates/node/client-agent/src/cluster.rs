@@ -35,6 +35,7 @@ use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
 use super::ClientAgent;
+use crate::connection_outcomes::NO_SERVER_KNOWN;
 use crate::dns_memory::AgentMemory;
 use crate::server_connection::{ServerLink, lock};
 
@@ -151,10 +152,6 @@ async fn export(
     })
 }
 
-/// Why an agent without any server in its pool has no leader.
-const NO_SERVER_KNOWN: &str = "this agent knows no server: either all of them are \
-    down, or it needs the address of one in retry_join or `tribune join ADDRESS`";
-
 /// Explains why this agent has no leader. If the agent finds no cause itself, it asks its server.
 async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
     let own_cluster = link.dialer.own_cluster.borrow().clone();
@@ -162,7 +159,7 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
         return Some(cause);
     }
     if let Some(refusal) = lock(&link.dialer.refusal).clone() {
-        return Some(refusal);
+        return Some(refusal.error);
     }
     if !link.state().requests.is_connected() {
         let addresses: Vec<String> = own_cluster

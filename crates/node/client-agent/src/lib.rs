@@ -8,6 +8,7 @@
 
 mod cache_file;
 mod cluster;
+mod connection_outcomes;
 mod dns_memory;
 pub mod federation;
 mod keepers;
@@ -34,6 +35,7 @@ use tribune_cluster::{Cluster as _, ClusterError, Write};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_pki::built_in::CertificateRequest;
 use tribune_replica::cluster_identity::OwnCluster;
+use tribune_reporting::{Activity, Failure, Outcomes, Part};
 use tribune_rpc::PortAccess;
 use tribune_rpc::agent_message::{AgentWork, Greeting};
 use tribune_state::{Command, Origin, Outcome};
@@ -182,6 +184,24 @@ impl ClientAgent {
         request: &'a CertificateRequest,
     ) -> BoxFuture<'a, Result<String, NoCertificate>> {
         Box::pin(self.link.dialer.request_certificate(request))
+    }
+
+    /// Records why this agent cannot connect, until a server accepts it. This is for an obstacle
+    /// that the connections cannot see themselves, such as a missing certificate.
+    pub fn explain_no_server(&self, failure: Failure) {
+        self.link.dialer.record_refusal(failure);
+    }
+
+    /// Returns why this agent has no connection to a server, if it has none and knows why.
+    pub fn connection_failure(&self) -> Option<Failure> {
+        connection_outcomes::failure(&self.link)
+    }
+
+    /// Returns the task that reports whether this agent is connected to a server.
+    pub fn report_connection(&self, outcomes: &Outcomes) -> Task {
+        let link = self.link.clone();
+        let tracker = outcomes.tracker(Activity::of(Part::ServerConnection));
+        boxed(async move { connection_outcomes::keep_recording(&link, tracker).await })
     }
 
     /// Waits until this agent has reached a server for the first time.

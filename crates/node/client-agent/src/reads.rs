@@ -180,6 +180,16 @@ impl Reader {
     }
 }
 
+/// Describes a query for the log. Most are only named, because they may contain a secret.
+fn describe(query: &Query) -> String {
+    let description = format!("{query:?}");
+    if matches!(query, Query::Kv(_) | Query::Catalog(_)) {
+        return description;
+    }
+    let name = description.chars().take_while(char::is_ascii_alphanumeric);
+    name.collect()
+}
+
 /// Returns what a blocking query waits for, or `None` if the read must be answered immediately.
 fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
     let wait = read.wait?;
@@ -275,6 +285,7 @@ impl Reading<'_> {
         let rows = loop {
             let step =
                 store.step(|state, context| self.core.step(&mut state.cache, context, input));
+            tracing::debug!(query = describe(query), %step, "next step of a read");
             input = match step {
                 // The agent's local copy of the data (`view`) is up to date. `None` means that
                 // there is no staleness to report.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 use tribune_agent_core::{
     AgentCore, CatalogSnapshot, Effect, HEARTBEAT_INTERVAL, Input, Note, ProbeOutcome,
     ProbeRequest, ProbeResult, RequestError, RequestId, Save, WriteResult,
@@ -26,13 +26,15 @@ use tribune_agent_core::{
 use tribune_base::task::{TaskSet, boxed};
 use tribune_cluster::{Cluster, ClusterError, Read, Write};
 use tribune_disk::FileDisk;
+use tribune_reporting::{Cause, Failure, TokenUse};
 use tribune_state::acl::Denial;
 use tribune_state::catalog::{CheckStatus, NodeInfo};
 use tribune_state::{Command, Outcome, Source, query};
 use tribune_storage::DiskError;
 
-use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, heartbeat, log};
+use super::{AgentLinks, LocalRows, Message, Prober, RemovedService, heartbeat, log};
 use crate::alias_checks::NodeWatches;
+use crate::job_outcomes::{JobOutcomes, Setback};
 
 /// Runs `AgentCore`, the state machine for this agent's services and checks, and performs the I/O
 /// that it asks for.
@@ -47,9 +49,8 @@ pub(super) struct Driver {
     /// When this task started. All times that are exchanged with `AgentCore` are durations since
     /// this instant.
     pub began: Instant,
-    /// The running tasks: health checks, catalog requests and saves to disk. Each task returns its
-    /// result as an `Input` for `core`.
-    pub running: TaskSet<Input>,
+    /// The running tasks: health checks, catalog requests and saves to disk.
+    pub running: TaskSet<TaskResult>,
     /// The blocking queries with which alias checks follow other nodes.
     pub watches: NodeWatches,
     /// Where to send the answer to each open request, by the number of the request.
@@ -65,6 +66,14 @@ pub(super) struct Driver {
     /// Denials that are expected in a new installation, before the agent has been given its first
     /// ACL token, do not set this flag.
     pub denied: watch::Sender<bool>,
+    pub outcomes: JobOutcomes,
+}
+
+/// How a health check, a catalog request or a save has ended.
+pub(super) struct TaskResult {
+    input: Input,
+    /// The failure to report, if there is one. The core does not need to know its details.
+    setback: Option<Setback>,
 }
 
 /// For this long after the agent starts, this task does not warn of a missing leader or a missing
@@ -78,10 +87,11 @@ impl Driver {
     pub async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Message>,
-        CatalogAccess {
+        AgentLinks {
             mut tokens,
             mut name_holder,
-        }: CatalogAccess,
+            ..
+        }: AgentLinks,
         shutdown: CancellationToken,
     ) {
         self.core.set_tokens(tokens.borrow_and_update().clone());
@@ -106,7 +116,7 @@ impl Driver {
                     self.step(Input::Tick);
                 }
                 Some(ended) = self.running.join_next(), if !self.running.is_empty() => match ended {
-                    Ok(input) => self.accept_task_result(input, &mut name_holder),
+                    Ok(result) => self.accept_task_result(result, &mut name_holder),
                     Err(error) => error!(
                         %error,
                         "a check or a write of this agent crashed because of a bug: restart the \
@@ -139,16 +149,24 @@ impl Driver {
     /// request, to the `AgentCore` state machine.
     fn accept_task_result(
         &mut self,
-        input: Input,
+        TaskResult { input, setback }: TaskResult,
         name_holder: &mut watch::Receiver<Option<SocketAddr>>,
     ) {
         // Rows from the catalog make `AgentCore` sync this node's services. If another agent runs
         // under the same node name, that sync would overwrite the other agent's services. So first
         // tell `AgentCore` whether gossip has found a duplicate name.
-        if matches!(input, Input::Catalog(_)) {
+        let has_catalog_rows = matches!(input, Input::Catalog(_));
+        if has_catalog_rows {
             self.report_name_holder(name_holder);
         }
+        self.outcomes.record(&self.core, &input, setback);
+        log::task_result(&input);
         self.step(input);
+        if has_catalog_rows {
+            log::comparison(self.core.catalog_progress());
+            self.outcomes
+                .record_name_conflict(&self.core, self.began.elapsed());
+        }
     }
 
     /// Writes the current time to the heartbeat file in the background, to record that the agent is
@@ -202,6 +220,7 @@ impl Driver {
         for effect in self.core.step(self.began.elapsed(), input) {
             self.perform(effect);
         }
+        self.outcomes.forget_abandoned(&self.core);
         if !self.core.has_denied_items() {
             self.denied.send_if_modified(|is_denied| {
                 let has_changed = *is_denied;
@@ -272,24 +291,26 @@ impl Driver {
         let check = request.check.clone();
         let generation = request.generation;
         let requested_at = Instant::now();
+        debug!(%check, timeout = ?request.timeout, "running a check");
         let work = self.prober.probe(request);
         self.running.spawn(boxed(async move {
             let began_at = Instant::now();
-            let outcome =
-                tokio::time::timeout(limit, work)
-                    .await
-                    .unwrap_or_else(|_| ProbeOutcome {
-                        status: CheckStatus::Critical,
-                        output: "probe did not finish in time".to_owned(),
-                    });
-            Input::Probed(Box::new(ProbeResult {
+            let outcome = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+                let output = "probe did not finish in time".to_owned();
+                ProbeOutcome::new(CheckStatus::Critical, output)
+            });
+            let obstacle = outcome.obstacle;
+            let setback =
+                obstacle.map(|cause| Setback::Failed(Failure::new(cause, &outcome.output)));
+            let input = Input::Probed(Box::new(ProbeResult {
                 check,
                 generation,
                 status: outcome.status,
                 output: outcome.output,
                 waited: began_at.saturating_duration_since(requested_at),
                 took: began_at.elapsed(),
-            }))
+            }));
+            TaskResult { input, setback }
         }));
     }
 
@@ -303,6 +324,8 @@ impl Driver {
         let is_starting = self.is_starting();
         let awaits_token = self.awaits_token.clone();
         let repeats_denied_write = self.core.is_repeating_denied();
+        let token = self.core.catalog_progress().token_under_way();
+        log::write(self.core.catalog_progress());
         self.running.spawn(boxed(async move {
             let is_starting_without_token = is_starting && caller.is_anonymous();
             let write = Write {
@@ -317,6 +340,13 @@ impl Driver {
                 _ => false,
             };
             let was_awaiting_token = awaits_token.swap(is_denial_expected, Ordering::Relaxed);
+            let setback = match &outcome {
+                Ok(Outcome::Refused(refusal)) => {
+                    Some(Setback::Rejected(Failure::new(Cause::Unknown, refusal)))
+                }
+                Err(error) if !is_denial_expected => Setback::of_cluster(error, token),
+                _ => None,
+            };
             let result = match outcome {
                 Ok(Outcome::Refused(refusal)) => {
                     warn!(%refusal, "the catalog refuses a service or check of this agent");
@@ -349,7 +379,8 @@ impl Driver {
                     WriteResult::Failed
                 }
             };
-            Input::Proposed(result)
+            let input = Input::Proposed(result);
+            TaskResult { input, setback }
         }));
     }
 
@@ -370,7 +401,10 @@ impl Driver {
                     "cannot save the registered services and checks: the agent will retry"
                 );
             }
-            Input::Persisted(saved.map_err(|error| error.to_string()))
+            TaskResult {
+                setback: saved.as_ref().err().map(Setback::of_save),
+                input: Input::Persisted(saved.map_err(|error| error.to_string())),
+            }
         });
     }
 
@@ -391,8 +425,12 @@ impl Driver {
         };
         let query = query::node_info(self.core.node_name().clone());
         let is_starting = self.is_starting();
+        debug!("reading this node from the catalog, to compare it with the registrations");
         self.running.spawn(boxed(async move {
-            match cluster.read(query, read).await {
+            let answer = cluster.read(query, read).await;
+            let error = answer.as_ref().err();
+            let setback = error.and_then(|error| Setback::of_cluster(error, TokenUse::Agent));
+            let input = match answer {
                 Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
                 // The node's token may not read the catalog. Continue as if the catalog were empty,
                 // so that services with their own ACL tokens can still be registered.
@@ -406,7 +444,8 @@ impl Driver {
                     );
                     Input::CatalogUnavailable
                 }
-            }
+            };
+            TaskResult { input, setback }
         }));
     }
 
@@ -418,7 +457,7 @@ impl Driver {
         self.running.abort_all();
         let mut saved = None;
         while let Some(ended) = self.running.join_next().await {
-            if let Ok(Input::Persisted(result)) = ended {
+            if let Ok(Input::Persisted(result)) = ended.map(|result| result.input) {
                 saved = Some(result);
             }
         }

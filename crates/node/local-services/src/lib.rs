@@ -13,6 +13,7 @@ mod alias_checks;
 mod checks_by_service;
 mod driver;
 pub mod heartbeat;
+mod job_outcomes;
 mod log;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -34,6 +35,7 @@ use tribune_base::clock::wall_ms;
 use tribune_base::task::{TaskSet, ask, boxed};
 use tribune_cluster::Cluster;
 use tribune_disk::FileDisk;
+use tribune_reporting::Outcomes;
 use tribune_state::ServiceName;
 use tribune_state::acl::{AgentTokens, Permissions};
 use tribune_state::catalog::{CheckRow, ServiceRow};
@@ -42,6 +44,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 pub use self::alias_checks::NodeWatches;
 pub use self::checks_by_service::ChecksByService;
 use self::driver::Driver;
+use self::job_outcomes::JobOutcomes;
 
 /// The memory limit for records of removed services, which serve only for diagnostics. It is enough
 /// for several hundred records.
@@ -85,21 +88,24 @@ enum Message {
     ExposedPaths(ServiceId, oneshot::Sender<Vec<ExposePath>>),
 }
 
-/// The inputs that decide whether the agent may write to the catalog. A channel whose sender is
-/// gone keeps its last value.
+/// Connects the services and checks to the rest of the agent. The channels decide whether the agent
+/// may write to the catalog. One whose sender is gone keeps its last value.
 #[derive(Debug)]
-pub struct CatalogAccess {
+pub struct AgentLinks {
     pub tokens: watch::Receiver<AgentTokens>,
     /// The address of another live agent that holds this node's name in the gossip pool. While
     /// there is one, this agent writes nothing to the catalog.
     pub name_holder: watch::Receiver<Option<SocketAddr>>,
+    /// Receives the outcomes of catalog writes, checks and saves.
+    pub outcomes: Outcomes,
 }
 
-impl Default for CatalogAccess {
-    fn default() -> CatalogAccess {
-        CatalogAccess {
+impl Default for AgentLinks {
+    fn default() -> AgentLinks {
+        AgentLinks {
             tokens: watch::Sender::default().subscribe(),
             name_holder: watch::Sender::default().subscribe(),
+            outcomes: Outcomes::default(),
         }
     }
 }
@@ -151,7 +157,7 @@ impl Local {
         mut settings: Settings,
         data_dir: Option<&Path>,
         cluster: Arc<dyn Cluster>,
-        access: CatalogAccess,
+        links: AgentLinks,
         prober: Arc<dyn Prober>,
         shutdown: CancellationToken,
         tasks: &mut JoinSet<()>,
@@ -183,8 +189,9 @@ impl Local {
             requests: 0,
             awaits_token: Arc::default(),
             denied,
+            outcomes: JobOutcomes::new(&links.outcomes),
         };
-        tasks.spawn(boxed(driver.run(inbox, access, shutdown)));
+        tasks.spawn(boxed(driver.run(inbox, links, shutdown)));
         Ok(Local {
             messages,
             published,

@@ -1,8 +1,10 @@
 //! The log lines about the agent's own services and checks: one for each change that an operator
-//! caused or should look at.
+//! caused or should look at, and at level `debug` one for each step of a check or of anti-entropy.
 
 use tracing::{debug, field, info, warn};
-use tribune_agent_core::{Change, ChangedField, Downtime, Note, changed_fields};
+use tribune_agent_core::{
+    CatalogItem, CatalogProgress, Change, ChangedField, Downtime, Input, Note, changed_fields,
+};
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::ServiceId;
@@ -15,6 +17,8 @@ const KIND_MAINTENANCE: &str = "maintenance";
 /// The maximum number of log lines with the same message for one batch of changes. A start or a
 /// reload may register thousands of services, and then a single line gives their count instead.
 const LINES_MAX: usize = 20;
+/// The most services and checks that one log line names.
+const LISTED_ITEMS_MAX: usize = 10;
 
 /// After a reboot or a long stop, the agent discards the saved results of its health checks, so
 /// even checks that were passing may start out as critical. This logs the reason at startup, so
@@ -259,6 +263,62 @@ pub(super) fn note(note: Note) {
                 "services and checks that the catalog does not have yet"
             );
         }
+    }
+}
+
+/// Logs how a check, a catalog request or a save has ended.
+pub(super) fn task_result(input: &Input) {
+    match input {
+        Input::Probed(result) => debug!(
+            check = %result.check,
+            found = result.status.as_str(),
+            took = ?result.took,
+            "a check has run"
+        ),
+        Input::Proposed(result) => debug!(?result, "a write to the catalog has ended"),
+        Input::Catalog(rows) => debug!(
+            has_node = rows.node.is_some(),
+            services = rows.services.len(),
+            checks = rows.checks.len(),
+            "read this node from the catalog"
+        ),
+        Input::CatalogUnavailable => debug!("cannot read this node from the catalog"),
+        Input::Persisted(Ok(())) => debug!("saved the registered services and checks"),
+        _ => {}
+    }
+}
+
+/// Logs what a comparison with the catalog has decided.
+pub(super) fn comparison(progress: CatalogProgress<'_>) {
+    match progress.name_conflict() {
+        Some(conflict) => debug!(
+            address = conflict.address,
+            "writing nothing to the catalog: another agent has this node's name"
+        ),
+        None => debug!(
+            differing = list_of(progress.items_under_way().chain(progress.queued_items())),
+            "compared the registrations with the catalog"
+        ),
+    }
+}
+
+/// Logs the start of a write to the catalog.
+pub(super) fn write(progress: CatalogProgress<'_>) {
+    debug!(
+        items = list_of(progress.items_under_way()),
+        token = ?progress.token_under_way(),
+        "writing to the catalog"
+    );
+}
+
+/// Names the first few of `items`, and counts the rest.
+fn list_of<'a>(mut items: impl Iterator<Item = &'a CatalogItem>) -> String {
+    let first = items.by_ref().take(LISTED_ITEMS_MAX);
+    let names: Vec<String> = first.map(ToString::to_string).collect();
+    match items.count() {
+        0 if names.is_empty() => "none".to_owned(),
+        0 => names.join(", "),
+        rest => format!("{} and {rest} more", names.join(", ")),
     }
 }
 

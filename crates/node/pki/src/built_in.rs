@@ -240,6 +240,12 @@ pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
         .any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
 }
 
+/// Returns the node that a certificate of this CA is for, with unusual characters percent-encoded.
+pub fn node_of(certificate: &CertificateInfo) -> Option<&str> {
+    let mut uris = certificate.uris.iter();
+    uris.find_map(|uri| Some(uri.rsplit_once(NODE_MARK)?.1))
+}
+
 /// True if a client agent's certificate may contain this DNS name. Wildcards are refused. So is any
 /// name with the label `server`, with which the agent could pose as a server.
 pub fn may_be_of_client(name: &str) -> bool {

@@ -31,3 +31,11 @@ pub fn cause_of_io(error: &io::Error) -> Cause {
         _ => Cause::Unknown,
     }
 }
+
+/// Like [`cause_of_io`], for an error that is known to come from a file.
+pub fn cause_of_file(error: &io::Error) -> Cause {
+    match error.kind() {
+        ErrorKind::PermissionDenied => Cause::FileForbidden,
+        _ => cause_of_io(error),
+    }
+}

@@ -16,7 +16,7 @@ mod tracker;
 pub use tribune_outcomes::{Activity, Cause, Failure, Part, TokenUse};
 
 pub use self::by_service::ServiceTrackers;
-pub use self::io_causes::cause_of_io;
+pub use self::io_causes::{cause_of_file, cause_of_io};
 pub use self::port_test::{Port, PortTest};
 pub use self::registry::Outcomes;
 pub use self::sender::{Delivery, keep_reporting};

@@ -13,7 +13,7 @@ pub mod stream;
 
 pub use self::authentication::{
     CERTIFICATES, CLIENT_AGENTS, ConsulConnection, ConsulProtocol, OpenConnection, OtherKey,
-    PROTOCOL, PortAccess, ReportedAddresses, Session, consul_node_at,
+    PROTOCOL, PortAccess, ReportedAddresses, Session, TlsRefusal, consul_node_at,
 };
 pub use self::dial::{ask_once, greet};
 pub use self::stream::Stream;

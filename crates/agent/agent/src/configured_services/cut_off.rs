@@ -1,15 +1,20 @@
 //! Sets a gossip tag while a client agent cannot reach any of the servers that gossip reports as
 //! alive. Nothing else would reveal this fault: the node still counts as alive, and its checks keep
 //! their last status in the catalog.
+//!
+//! Such an agent cannot send a report either, so the tag's value is the [`Cause`] in JSON. Earlier
+//! versions set it to `1`, and only test whether it is there.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_base::entropy::random_u64;
+use tribune_client_agent::ClientAgent;
 use tribune_gossip::{Member, MemberStatus};
 use tribune_http_api::Api;
 use tribune_replica::agents::{CUT_OFF, has_server};
+use tribune_reporting::Cause;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a client agent must at least be unable to reach any server before it announces this
@@ -34,22 +39,25 @@ const JITTER_MAX: Duration = Duration::from_secs(120);
 /// already have it. Their tags show that the problem is widespread, and more tags would only add
 /// gossip traffic.
 const TAGGED_MEMBERS_MAX: usize = 20;
+/// How long the tag keeps its value at least. Each server may fail in its own way, and every change
+/// is gossiped to all agents.
+const TAG_TIME_MIN: Duration = Duration::from_secs(10);
+/// The longest value of the tag. An agent's tags must fit into 512 bytes.
+const TAG_BYTES_MAX: usize = 100;
 
 /// Sets the gossip tag `CUT_OFF` while this client agent cannot reach any server that gossip
-/// reports as alive, and removes the tag afterwards. Returns at once on a server.
-pub async fn announce(api: Arc<Api>) {
+/// reports as alive, and removes the tag afterwards.
+pub async fn announce(api: Arc<Api>, agent: ClientAgent) {
     let pool = &api.membership.lan;
     let node = &api.config.node;
-    if api.config.role.server {
-        return;
-    }
     let members = pool.watch();
     // The last time at which this agent was connected to a server, or gossip listed no live server.
     // If all servers are down, the fault is not with this agent, so it should not report itself as
     // cut off.
     let mut last_fine_at = Instant::now();
     let jitter_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
-    let mut is_tagged = false;
+    // The value of the tag, and when it was chosen.
+    let mut tag: Option<(String, Instant)> = None;
     loop {
         sleep(CHECK_INTERVAL).await;
         if api.cluster.current_server().is_some()
@@ -59,15 +67,28 @@ pub async fn announce(api: Arc<Api>) {
         }
         let member_count = members.borrow().len();
         let is_cut_off = last_fine_at.elapsed() >= wait(member_count, jitter_percent);
+        let needs_value = || match &tag {
+            Some((_, chosen_at)) => chosen_at.elapsed() >= TAG_TIME_MIN,
+            None => !is_widespread(members.borrow().values()),
+        };
         if !is_cut_off {
-            is_tagged = false;
-        } else if !is_tagged {
-            is_tagged = !is_widespread(members.borrow().values());
+            tag = None;
+        } else if needs_value() {
+            let cause = agent.connection_failure().unwrap_or_default().cause;
+            tag = Some((tag_value(&cause), Instant::now()));
         }
-        let tags = [(CUT_OFF, is_tagged.then_some("1"))];
+        let tags = [(CUT_OFF, tag.as_ref().map(|(value, _)| value.as_str()))];
         if pool.set_tags(tags).await.is_err() {
             return;
         }
+    }
+}
+
+/// Encodes `cause`. One that is too long is replaced by the value that names no cause.
+fn tag_value(cause: &Cause) -> String {
+    match serde_json::to_string(cause) {
+        Ok(json) if json.len() <= TAG_BYTES_MAX => json,
+        _ => "1".to_owned(),
     }
 }
 
@@ -95,6 +116,13 @@ mod tests {
     fn the_turns_of_agents_are_further_apart_in_a_larger_pool() {
         let spread = |members| wait(members, 99).abs_diff(wait(members, 0)).as_secs();
         assert_eq!([5, 500, 5000, 50_000].map(spread), [0, 9, 99, 118]);
+    }
+
+    #[test]
+    fn the_tag_holds_the_cause_if_it_fits() {
+        assert_eq!(tag_value(&Cause::TimedOut), r#"{"Code":"timed-out"}"#);
+        let previous = "x".repeat(TAG_BYTES_MAX);
+        assert_eq!(tag_value(&Cause::NodeRenamed { previous }), "1");
     }
 
     #[test]

@@ -19,7 +19,7 @@ use tribune_checks::{SocketProber, TlsError};
 use tribune_cluster::Cluster;
 use tribune_config::{RuntimeConfig, local_service_settings};
 use tribune_dns::names;
-use tribune_local_services::{CatalogAccess, Local, Prober};
+use tribune_local_services::{AgentLinks, Local, Prober};
 use tribune_membership::self_registration;
 use tribune_server::Identity;
 
@@ -33,7 +33,7 @@ pub fn start(
     config: &RuntimeConfig,
     identity: &Identity,
     cluster: Arc<dyn Cluster>,
-    access: CatalogAccess,
+    links: AgentLinks,
     prober: Arc<ReloadableProber>,
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -51,7 +51,7 @@ pub fn start(
         settings,
         data_dir,
         cluster,
-        access,
+        links,
         prober,
         shutdown.clone(),
         tasks,

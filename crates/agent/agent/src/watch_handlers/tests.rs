@@ -55,12 +55,7 @@ struct Remembers(Mutex<mpsc::UnboundedSender<ProbeRequest>>);
 impl Prober for Remembers {
     fn probe(&self, request: ProbeRequest) -> BoxFuture<'static, ProbeOutcome> {
         self.0.lock().unwrap().send(request).unwrap();
-        Box::pin(async {
-            ProbeOutcome {
-                status: CheckStatus::Passing,
-                output: String::new(),
-            }
-        })
+        Box::pin(async { ProbeOutcome::new(CheckStatus::Passing, String::new()) })
     }
 }
 

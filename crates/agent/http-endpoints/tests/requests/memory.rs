@@ -19,7 +19,7 @@ use tribune_http_api::route::Route;
 use tribune_http_api::{Api, Call};
 use tribune_http_endpoints::ROUTES;
 use tribune_http_server::Reply;
-use tribune_local_services::{CatalogAccess, Local, Prober};
+use tribune_local_services::{AgentLinks, Local, Prober};
 use tribune_log::Log;
 use tribune_membership::LanPool;
 use tribune_metrics::Registry;
@@ -100,7 +100,7 @@ impl Agent {
             settings,
             None,
             cluster.clone(),
-            CatalogAccess::default(),
+            AgentLinks::default(),
             Arc::new(AlwaysPassing),
             stop,
             &mut tasks,
@@ -144,12 +144,7 @@ struct AlwaysPassing;
 
 impl Prober for AlwaysPassing {
     fn probe(&self, _: ProbeRequest) -> BoxFuture<'static, ProbeOutcome> {
-        Box::pin(async {
-            ProbeOutcome {
-                status: CheckStatus::Passing,
-                output: "well".into(),
-            }
-        })
+        Box::pin(async { ProbeOutcome::new(CheckStatus::Passing, "well".into()) })
     }
 }
 

@@ -9,6 +9,7 @@
 //! 3. A keeper's list, if it is newer than the last answer (`ask_keepers`, then `use_newest`).
 //! 4. The last answer, once the caller's permissions are known (`use_last_answer`).
 
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,6 +102,25 @@ pub enum ReadStep {
     /// decides whether to use cached permissions or to ask a server.
     ResolvePermissions,
     Refuse(Refusal),
+}
+
+impl fmt::Display for ReadStep {
+    /// Describes the step for the log, without the data that it carries.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReadStep::FromView(_, None) => out.write_str("answer from the agent's current copy"),
+            ReadStep::FromView(_, Some(age)) => write!(out, "answer from a copy of age {age:?}"),
+            ReadStep::FromKeeper(_, _, age) => {
+                write!(out, "answer from a keeper's copy of age {age:?}")
+            }
+            ReadStep::FromLastAnswer(_, age) => write!(out, "repeat an answer of age {age:?}"),
+            ReadStep::ConfirmView(..) => out.write_str("ask a server whether the copy is current"),
+            ReadStep::AskServer(_) => out.write_str("ask a server"),
+            ReadStep::AskKeepers(service) => write!(out, "ask the keepers of {service}"),
+            ReadStep::ResolvePermissions => out.write_str("look up the token's permissions"),
+            ReadStep::Refuse(refusal) => write!(out, "fail without a server: {refusal:?}"),
+        }
+    }
 }
 
 /// Why a read fails while no server answers.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_outcomes::Cause;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::CheckId;
 
@@ -28,6 +29,19 @@ pub struct ProbeOutcome {
     pub status: CheckStatus,
     /// The response of the target, or the error.
     pub output: String,
+    /// Set if the probe could not be run at all, so that `status` says nothing about its target.
+    pub obstacle: Option<Cause>,
+}
+
+impl ProbeOutcome {
+    /// The outcome of a probe that has run.
+    pub fn new(status: CheckStatus, output: String) -> ProbeOutcome {
+        ProbeOutcome {
+            status,
+            output,
+            obstacle: None,
+        }
+    }
 }
 
 /// What a probe does.

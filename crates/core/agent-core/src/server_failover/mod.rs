@@ -147,6 +147,11 @@ impl<W> ServerRequests<W> {
         self.connections.current_server()
     }
 
+    /// True if the current server seems unhealthy or has no leader, so another one may do better.
+    pub fn is_server_suspected(&self) -> bool {
+        self.connections.is_suspected()
+    }
+
     /// True if every server has failed.
     pub fn is_unreachable(&self) -> bool {
         self.connections.is_unreachable()

@@ -14,12 +14,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tribune_cluster::{Cluster, Consistency};
 use tribune_ordering::Order as _;
+use tribune_pki::TlsFault;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_replica::cluster_identity::OwnCluster;
+use tribune_reporting::{Cause, Failure, cause_of_io};
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Content, Greeting, Hop};
 use tribune_rpc::{
-    CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, agent_message, ask_once,
-    frame, greet,
+    CERTIFICATES, CLIENT_AGENTS, OpenConnection, PortAccess, Stream, TlsRefusal, agent_message,
+    ask_once, frame, greet,
 };
 use tribune_state::codec::{decode_answer, encode_query};
 use tribune_state::{Caller, query};
@@ -47,7 +49,7 @@ pub enum NoCertificate {
     #[error("the server {0} refuses: {1}")]
     ClusterNotReady(SocketAddr, String),
     #[error("cannot use the server {0}: {1}")]
-    Unusable(SocketAddr, String),
+    Unusable(SocketAddr, String, Cause),
     #[error("{0}")]
     Other(String),
 }
@@ -70,11 +72,19 @@ impl NoCertificate {
         matches!(self, Self::ClusterNotReady(..))
     }
 
+    /// What the error itself proves. A server's refusal comes without a code, and proves nothing.
+    pub fn cause(&self) -> Cause {
+        match self {
+            Self::Unusable(_, _, cause) => cause.clone(),
+            _ => Cause::Unknown,
+        }
+    }
+
     /// The reason without the server's address.
     pub fn reason(&self) -> &str {
         let (Self::Refused(_, reason)
         | Self::ClusterNotReady(_, reason)
-        | Self::Unusable(_, reason)
+        | Self::Unusable(_, reason, _)
         | Self::Other(reason)) = self;
         reason
     }
@@ -89,7 +99,7 @@ pub struct Dialer {
     /// Why this agent has no server, for "no leader" errors. It is set when a server refuses this
     /// agent or a remote datacenter is unreachable. `ServerLink` clears it once a server accepts
     /// this agent.
-    pub refusal: Mutex<Option<String>>,
+    pub refusal: Mutex<Option<Failure>>,
     /// Publishes the address of the server that this agent has last rejected for holding the data
     /// of a different cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
@@ -115,7 +125,7 @@ impl Dialer {
             // cause in "no leader" errors.
             let opened = Box::pin(self.open_remote(remote, address)).await;
             if let Err(error) = &opened {
-                self.record_why_no_server(format!("cannot use the server {address}: {error}"));
+                self.record_refusal(failure_of(address, error));
             }
             return opened;
         }
@@ -127,7 +137,7 @@ impl Dialer {
                 // leader" errors. An unreachable server needs no saved cause, because by default
                 // those errors say that no server answers.
                 if error.kind() == ErrorKind::PermissionDenied {
-                    self.record_why_no_server(format!("cannot use the server {address}: {error}"));
+                    self.record_refusal(failure_of(address, &error));
                 }
                 return Err(error);
             }
@@ -156,7 +166,14 @@ impl Dialer {
     }
 
     fn record_why_no_server(&self, reason: String) {
-        *lock(&self.refusal) = Some(reason);
+        self.record_refusal(Failure {
+            cause: Cause::Unknown,
+            error: reason,
+        });
+    }
+
+    pub fn record_refusal(&self, failure: Failure) {
+        *lock(&self.refusal) = Some(failure);
     }
 
     /// Connects to a server of another datacenter. A server does that directly. A client agent
@@ -226,7 +243,8 @@ impl Dialer {
             let reply = match self.ask_for_certificate(address, request).await {
                 Ok(reply) => reply,
                 Err(error) => {
-                    last_failure = Some(NoCertificate::Unusable(address, error.to_string()));
+                    let cause = cause_of_connection(&error);
+                    last_failure = Some(NoCertificate::Unusable(address, error.to_string(), cause));
                     continue;
                 }
             };
@@ -236,11 +254,9 @@ impl Dialer {
             }
         }
         // One of the two errors is set, because `servers` is not empty.
-        let error = last_refusal
+        Err(last_refusal
             .or(last_failure)
-            .unwrap_or(NoCertificate::Other(String::new()));
-        self.record_why_no_server(format!("this agent cannot get a certificate: {error}"));
-        Err(error)
+            .unwrap_or(NoCertificate::Other(String::new())))
     }
 
     /// Asks one server for a certificate. The inner error is the server's reason for refusing.
@@ -255,6 +271,22 @@ impl Dialer {
             agent_message::decode(&frame::read_frame(&mut stream).await?).map_err(io::Error::other)
         };
         timeout(CONNECT_TIME_MAX, exchange).await?
+    }
+}
+
+/// Describes a connection to the server at `address` that has ended with `error`.
+pub fn failure_of(address: SocketAddr, error: &io::Error) -> Failure {
+    Failure {
+        cause: cause_of_connection(error),
+        error: format!("cannot use the server {address}: {error}"),
+    }
+}
+
+fn cause_of_connection(error: &io::Error) -> Cause {
+    match TlsRefusal::fault_of(error) {
+        Some(TlsFault::Expired) => Cause::CertificateInvalid,
+        Some(_) => Cause::TlsFailed,
+        None => cause_of_io(error),
     }
 }
 

@@ -46,8 +46,8 @@ use tribune_state::codec::encode_query;
 use tribune_state::{Caller, Query, Source, query};
 
 pub use self::answer::{ReadResult, ReceivedAnswer, ReceivedRows};
-use self::dialer::CONNECT_TIME_MAX;
 pub use self::dialer::{CLUSTER_NOT_READY, Dialer, NoCertificate, Remote};
+use self::dialer::{CONNECT_TIME_MAX, failure_of};
 use self::traffic::{Connection, LastContact, PendingWork, Recipient, Traffic};
 
 /// The value of a read's `after` index that makes the server answer without waiting for a change.
@@ -165,10 +165,20 @@ impl ServerLink {
         for effect in state.requests.take_effects() {
             match effect {
                 ServerEffect::Connect(id, address) => {
+                    tracing::debug!(
+                        %address,
+                        datacenter = self.remote_name(),
+                        reason = why_dialling(&state.requests),
+                        "trying a server"
+                    );
                     let connection = self.spawn_connection(id, address);
                     state.connections.insert(id, connection);
                 }
-                ServerEffect::Close(id) => drop(state.connections.remove(&id)),
+                ServerEffect::Close(id) => {
+                    if let Some(connection) = state.connections.remove(&id) {
+                        note_abandoned(state, connection.address);
+                    }
+                }
                 ServerEffect::Send(id, request) => state.send(id, request),
                 ServerEffect::AskStatus(id, number) => {
                     state.send_work(id, number, &AgentWork::Status)
@@ -180,6 +190,7 @@ impl ServerLink {
                     }
                 }
                 ServerEffect::Fail(recipient, failure) => {
+                    tracing::debug!(?failure, "no server has answered a request");
                     let error = match failure {
                         Failure::Unreachable => ClusterError::NoLeader,
                         Failure::Lost => ClusterError::LeadershipLost,
@@ -203,6 +214,7 @@ impl ServerLink {
         let serving = self.clone().connect(id, address, frames);
         let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(serving)));
         Connection {
+            address,
             outgoing,
             parts: HashMap::default(),
             _task: task,
@@ -552,6 +564,7 @@ impl ServerLink {
         let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         self.clear_refusal();
+        self.state().last_failure = None;
         // `is_loss_reported` is true if the agent had lost all of its servers. In that case, this
         // connection ends the outage.
         let ends_outage = std::mem::take(&mut self.state().is_loss_reported);
@@ -576,6 +589,7 @@ impl ServerLink {
             let mut state = self.state();
             state.requests.closed(self.clock.now(), id);
             self.carry_out(&mut state);
+            state.last_failure = Some(failure_of(address, error));
             let is_new_outage = state.requests.is_unreachable() && !state.is_loss_reported;
             if is_new_outage {
                 state.is_loss_reported = true;
@@ -613,6 +627,28 @@ pub struct ActiveRequest<'a> {
 impl Drop for ActiveRequest<'_> {
     fn drop(&mut self) {
         self.link.step(|state, _| state.requests.leave(self.ticket));
+    }
+}
+
+/// Says, for the log, why the agent connects to another server.
+fn why_dialling(requests: &ServerRequests<Recipient>) -> &'static str {
+    if !requests.is_connected() {
+        "it has no server"
+    } else if requests.is_server_suspected() {
+        "its server is slow, or has no leader"
+    } else {
+        "agents change their server from time to time, to spread the load"
+    }
+}
+
+/// Records that the agent has closed its connection to `address`. If that leaves it without a
+/// server, it did so because the server was silent.
+fn note_abandoned(state: &mut Traffic, address: SocketAddr) {
+    if state.requests.is_connected() {
+        tracing::debug!(%address, "closing a connection to a server that is not needed");
+    } else {
+        tracing::debug!(%address, "giving up on a server that does not answer");
+        state.last_failure = Some(failure_of(address, &io::ErrorKind::TimedOut.into()));
     }
 }
 

@@ -8,6 +8,7 @@
 //! status without being asked, which postpone that timer.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::NO_LEADER;
 use tribune_replica::rate_limits::RateLimit;
+use tribune_reporting::Failure;
 use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
 use tribune_rpc::{agent_message, frame};
 use tribune_sorted::SortedMap;
@@ -48,6 +50,8 @@ pub struct Traffic {
     pub contact: LastContact,
     /// True if the current outage of all servers has already been logged.
     pub is_loss_reported: bool,
+    /// Why the last connection, or attempt to connect, has ended since a server last accepted one.
+    pub last_failure: Option<Failure>,
     /// Limits how many requests per second this agent may send to the servers. `None` if there is
     /// no limit.
     pub rate: Option<RateLimit>,
@@ -67,6 +71,7 @@ impl Traffic {
             wakes_at: None,
             contact: LastContact::default(),
             is_loss_reported: false,
+            last_failure: None,
             rate: None,
             status: Status::default(),
             status_leader: NO_LEADER,
@@ -341,6 +346,7 @@ impl Recipient {
 
 /// A connection to a server, which closes when this value is dropped.
 pub struct Connection {
+    pub address: SocketAddr,
     /// The frames to send. The channel needs no bound, because the size of all requests is limited.
     pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
     /// The parts of long answers that have arrived so far, by request number.

@@ -8,6 +8,7 @@
 )]
 
 mod heartbeat;
+mod outcomes;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -30,24 +31,31 @@ use tribune_cluster::{
 };
 use tribune_fixtures::log::TestLog;
 use tribune_local_services::{
-    CatalogAccess, ChecksByService, Local, LocalRows, NodeWatches, Prober, RemovedService,
+    AgentLinks, ChecksByService, Local, LocalRows, NodeWatches, Prober, RemovedService,
 };
 use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow};
 use tribune_state::ids::{Index, LogIndex};
 use tribune_state::{Caller, Command, Entry, Outcome, Permissions, Query, Stamp, Store, View};
 
 #[derive(Default)]
-struct OneServer(Mutex<Store>);
+struct OneServer {
+    store: Mutex<Store>,
+    /// The error with which every write fails.
+    write_error: Mutex<Option<ClusterError>>,
+}
 
 impl OneServer {
     fn view(&self) -> View {
-        self.0.lock().unwrap().view()
+        self.store.lock().unwrap().view()
     }
 }
 
 impl Cluster for OneServer {
     fn propose(&self, command: Command, _: Write) -> Pending<'_, Result<Outcome, ClusterError>> {
-        let mut store = self.0.lock().unwrap();
+        if let Some(error) = self.write_error.lock().unwrap().clone() {
+            return Box::pin(async { Err(error) });
+        }
+        let mut store = self.store.lock().unwrap();
         let at = LogIndex(store.at().0 + 1);
         let applied = store.apply(&Entry {
             at,
@@ -99,10 +107,7 @@ impl Prober for Fixed {
             if !ends {
                 std::future::pending::<()>().await;
             }
-            ProbeOutcome {
-                status: CheckStatus::Passing,
-                output: "well".into(),
-            }
+            ProbeOutcome::new(CheckStatus::Passing, "well".into())
         })
     }
 }
@@ -139,7 +144,7 @@ impl Agent {
             settings,
             data_dir,
             cluster.clone(),
-            CatalogAccess::default(),
+            AgentLinks::default(),
             prober,
             stop,
             &mut tasks,
@@ -235,9 +240,9 @@ async fn a_duplicate_leaves_the_catalog_alone_from_its_first_read_on() {
     let first = Agent::start(None, true);
     first.register(BODY).await;
     let (holder, name_holder) = watch::channel(Some(([10, 0, 0, 9], 8301).into()));
-    let access = CatalogAccess {
+    let access = AgentLinks {
         name_holder,
-        ..CatalogAccess::default()
+        ..AgentLinks::default()
     };
     let cluster = first.cluster.clone();
     let prober = Arc::new(Fixed { ends: true });

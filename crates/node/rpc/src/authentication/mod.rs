@@ -133,6 +133,28 @@ impl OtherKey {
     }
 }
 
+/// The error for an outgoing connection on which one end has refused the other's TLS.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct TlsRefusal {
+    fault: TlsFault,
+    reason: String,
+}
+
+impl TlsRefusal {
+    /// Returns why TLS was refused, if `error` is such a refusal.
+    pub fn fault_of(error: &io::Error) -> Option<TlsFault> {
+        let refusal = error.get_ref()?.downcast_ref::<TlsRefusal>()?;
+        Some(refusal.fault)
+    }
+}
+
+impl From<TlsRefusal> for io::Error {
+    fn from(refusal: TlsRefusal) -> io::Error {
+        io::Error::new(ErrorKind::PermissionDenied, refusal)
+    }
+}
+
 /// Tracks the gossip members whose version of Tribune is too old to prove that they know the gossip
 /// key. Connections with them are exempt from the proof.
 #[derive(Debug)]
@@ -357,7 +379,8 @@ impl PortAccess {
             return Err(io::Error::other(text));
         };
         let reason = fault.explain("the server", &name.to_str());
-        Err(self.report(address, "cannot use TLS with a server", &reason))
+        self.report(address, "cannot use TLS with a server", &reason);
+        Err(TlsRefusal { fault, reason }.into())
     }
 
     /// Sends the purpose of the connection, and exchanges proofs of the gossip key. Returns false
@@ -380,9 +403,10 @@ impl PortAccess {
         let server_challenge = read_challenge_or_proof(stream).await?;
         if let Some(&[fault]) = server_challenge.strip_prefix(REFUSED_CHALLENGE) {
             self.certificate_refused.notify_one();
-            let reason =
-                TlsFault::of_number(fault).explain("this agent", &tls.settings.server_name);
-            return Err(self.report(address.ip(), "a server refuses this agent", &reason));
+            let fault = TlsFault::of_number(fault);
+            let reason = fault.explain("this agent", &tls.settings.server_name);
+            self.report(address.ip(), "a server refuses this agent", &reason);
+            return Err(TlsRefusal { fault, reason }.into());
         }
 
         let server_proof = read_challenge_or_proof(stream).await?;

@@ -62,6 +62,11 @@ pub(super) enum AgentRefusal {
     NotReady(&'static str),
     #[error("{0:?} is the name of a server; give the agent another node_name")]
     NameOfServer(String),
+    #[error(
+        "its token belongs to the node {0:?}, so the machine was renamed or copied. Delete the \
+         file node-token in the agent's data directory, and restart the agent"
+    )]
+    Renamed(String),
     #[error("this server already serves {0} agents. Add servers")]
     TooManyAgents(usize),
     #[error("{0} agents of other datacenters use this server. Add servers")]
@@ -490,9 +495,30 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     let allowed =
         permissions.and_then(|permissions| Ok(permissions.require(Resource::Node.write(node))?));
     if let Err(error) = allowed {
+        if new_node.is_some()
+            && let Some(previous) = other_node_of_token(server, &agent_token, node).await
+        {
+            return Err(AgentRefusal::Renamed(previous));
+        }
         return Err(permission_refusal(server, node, &error));
     }
     refuse_server_name(server, node)
+}
+
+/// Returns the node for which `add_node` has created `token`, unless that is `node`.
+async fn other_node_of_token(server: &Server, token: &Caller, node: &str) -> Option<String> {
+    let cluster: &dyn Cluster = server;
+    let own_token = cluster.read(query::acl(AclQuery::OwnToken), Read::of(token));
+    let rows = own_token.await.ok()?;
+    let row = rows.first()?;
+    row.grants().iter().find_map(|grant| {
+        let Grant::Node { name, datacenter } = grant else {
+            return None;
+        };
+        let accessors = [None, Some(datacenter.as_str())].map(|of| node_accessor(name, of));
+        let is_of_other_node = accessors.contains(&row.id) && !name.eq_ignore_ascii_case(node);
+        is_of_other_node.then(|| name.clone())
+    })
 }
 
 /// Explains to an agent why the check of its token's `node:write` permission has failed.

@@ -4,6 +4,7 @@ mod chains;
 mod join_token;
 mod keyring;
 mod refusals;
+mod renamed;
 mod rollout;
 pub mod setup;
 

@@ -1,0 +1,122 @@
+//! What the background jobs of a real agent report, and that a repair ends the report.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use tribune_testkit::{Agent, AgentCommand, free_port, wait_until_equal};
+
+use crate::support::loop_disk::run;
+use crate::support::network::Network;
+use crate::{program_path, server, start, stop, temp_dir};
+
+/// Lists the failing activities that `agent` knows, each as "node part cause".
+fn failing(agent: &Agent) -> anyhow::Result<Vec<String>> {
+    let list: Value = serde_json::from_str(&agent.get("/v1/status/activity")?)?;
+    let mut found = Vec::new();
+    for known in list["Reports"].as_array().into_iter().flatten() {
+        let report = &known["Report"];
+        let activities = report["Activities"].as_array().into_iter().flatten();
+        for activity in activities.filter(|activity| activity["Failing"].is_object()) {
+            let words = [
+                &report["Reporter"]["Node"],
+                &activity["Activity"]["Part"],
+                &activity["LastFailure"]["Failure"]["Cause"]["Code"],
+            ];
+            found.push(words.map(|word| word.as_str().unwrap_or("?")).join(" "));
+        }
+    }
+    Ok(found)
+}
+
+#[track_caller]
+fn await_failing(agent: &Agent, expected: &[&str]) {
+    let expected: Vec<String> = expected.iter().map(|line| (*line).to_owned()).collect();
+    wait_until_equal("the failing activities", &expected, || failing(agent)).expect("in time");
+}
+
+#[test]
+fn a_failed_reload_stands_until_one_succeeds() {
+    let dir = temp_dir();
+    let file = dir.path().join("agent.hcl");
+    fs::write(&file, "").unwrap();
+    let command = server(&dir.path().join("data")).arg(format!("-config-file={}", file.display()));
+    let agent = start(&command);
+
+    fs::write(&file, "no_such_key = 1").unwrap();
+    assert!(agent.put("/v1/agent/reload", "").is_err());
+    await_failing(&agent, &["node1 reload invalid-configuration"]);
+
+    fs::write(&file, "").unwrap();
+    agent.put("/v1/agent/reload", "").unwrap();
+    await_failing(&agent, &[]);
+}
+
+#[test]
+fn a_client_agent_reports_its_lost_directory_and_says_when_it_stops() {
+    let dir = temp_dir();
+    let servers = [server(&dir.path().join("server"))];
+    let server = start(&servers[0]);
+    let data = dir.path().join("client");
+    let client = start(&AgentCommand::client(
+        program_path(),
+        "web1",
+        &data,
+        &servers,
+    ));
+
+    let elsewhere = dir.path().join("elsewhere");
+    fs::rename(&data, &elsewhere).unwrap();
+    await_failing(&server, &["web1 disk file-missing"]);
+    fs::rename(&elsewhere, &data).unwrap();
+    await_failing(&server, &[]);
+
+    fs::remove_file(data.join("identity.json")).unwrap();
+    await_failing(&server, &["web1 disk file-missing"]);
+    stop(client);
+    await_failing(&server, &[]);
+}
+
+#[test]
+fn a_check_whose_program_is_missing_is_reported_unlike_one_that_fails() {
+    let dir = temp_dir();
+    let agent = start(&server(dir.path()).arg("-enable-script-checks"));
+    for (name, program) in [("fails", "false"), ("missing", "/no/such/program")] {
+        let check = format!(r#"{{"Name":"{name}","Args":["{program}"],"Interval":"1s"}}"#);
+        agent.put("/v1/agent/check/register", &check).unwrap();
+    }
+    await_failing(&agent, &["node1 checks file-missing"]);
+}
+
+#[test]
+fn an_agent_that_cannot_join_knows_why_it_has_no_server() {
+    let dir = temp_dir();
+    let nobody = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let command = AgentCommand::client(program_path(), "web1", dir.path(), &[]);
+    let client = command
+        .arg(format!("-retry-join={nobody}"))
+        .spawn()
+        .unwrap();
+    await_failing(
+        &client,
+        &["web1 server-connection no-servers", "web1 join unknown"],
+    );
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn a_firewall_in_front_of_the_dns_port_is_reported() {
+    let network = Network::make(1).expect("a network");
+    let dir = temp_dir();
+    let command = server(dir.path()).on_host(&network.namespace(0), network.address(0));
+    let agent = start(&command);
+    for protocol in ["udp", "tcp"] {
+        let port = command.dns().port();
+        let rule = format!("add rule ip faults input {protocol} dport {port} drop");
+        let namespace = format!("--net={}", network.namespace(0));
+        run("nsenter", &[&namespace, "nft", &rule]).expect("a rule");
+        await_failing(&agent, &["node1 listener port-blocked"]);
+        network.heal();
+        await_failing(&agent, &[]);
+    }
+}
