@@ -109,7 +109,8 @@ fn a_firewall_in_front_of_the_dns_port_is_reported() {
     let network = Network::make(1).expect("a network");
     let dir = temp_dir();
     let command = server(dir.path()).on_host(&network.namespace(0), network.address(0));
-    let agent = start(&command);
+    let agent = command.spawn().unwrap();
+    await_failing(&agent, &[]);
     for protocol in ["udp", "tcp"] {
         let port = command.dns().port();
         let rule = format!("add rule ip faults input {protocol} dport {port} drop");
