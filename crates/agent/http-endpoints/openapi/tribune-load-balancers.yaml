@@ -53,6 +53,20 @@ paths:
             case.
           schema:
             type: string
+        - name: service
+          in: query
+          description: >-
+            Selects the routes that this service declares or gets requests from, with its
+            warnings and their certificates.
+          schema:
+            type: string
+        - name: origin
+          in: query
+          description: >-
+            Selects the route with exactly this `Origin`, with its instances, warnings and
+            certificates.
+          schema:
+            type: string
         - name: offset
           in: query
           description: How many routes to skip.
@@ -154,6 +168,218 @@ paths:
           $ref: '#/components/responses/ServerError'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/load-balancers/routes:
+    get:
+      tags: [Load balancers]
+      operationId: listAllFrontDoorRoutes
+      summary: List the routes of all front doors
+      description: |
+        Asks every front door in the datacenter for its routes and their traffic, whether it runs
+        in an agent or as `tribune lb`. This can take a few seconds. The response has at most 1,000
+        routes of each front door, from at most 64 nodes.
+
+        The token needs `agent:read` on each node. To find the front doors on other nodes than the
+        agent's, it also needs `operator:read`.
+      parameters:
+        - name: node
+          in: query
+          description: Asks only the front doors on this node.
+          schema:
+            type: string
+        - name: search
+          in: query
+          description: >-
+            Selects the routes, warnings and certificates that contain this text, ignoring
+            case.
+          schema:
+            type: string
+        - name: service
+          in: query
+          description: >-
+            Selects the routes that this service declares or gets requests from, with its
+            warnings and their certificates.
+          schema:
+            type: string
+        - name: origin
+          in: query
+          description: >-
+            Selects the route with exactly this `Origin`, with its instances, warnings and
+            certificates.
+          schema:
+            type: string
+        - name: offset
+          in: query
+          description: How many routes to skip.
+          schema:
+            type: integer
+            minimum: 0
+            default: 0
+        - name: limit
+          in: query
+          description: >-
+            The greatest length of each list of routes, warnings and certificates.
+          schema:
+            type: integer
+            minimum: 0
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The answers of the front doors.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/FrontDoorRouteList'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/load-balancers/why-url:
+    get:
+      tags: [Load balancers]
+      operationId: explainUrlForAllFrontDoors
+      summary: Explain how all front doors would route a URL
+      description: |
+        Asks every front door in the datacenter what it would do with a request, without sending
+        it. This needs the same permissions as `GET /v1/load-balancers/routes`.
+      parameters:
+        - name: node
+          in: query
+          description: Asks only the front doors on this node.
+          schema:
+            type: string
+        - name: url
+          in: query
+          required: true
+          description: The URL of the request.
+          schema:
+            type: string
+        - name: method
+          in: query
+          description: The method of the request.
+          schema:
+            type: string
+            default: GET
+        - name: header
+          in: query
+          description: >-
+            A header of the request, as `NAME: VALUE`. You can repeat the parameter.
+          schema:
+            type: array
+            items:
+              type: string
+        - name: client
+          in: query
+          description: The IP address of the client.
+          schema:
+            type: string
+        - name: listener
+          in: query
+          description: The name of the listener that receives the request.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The answers of the front doors.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/UrlExplanationList'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/load-balancers/report:
+    put:
+      tags: [Load balancers]
+      operationId: reportLoadBalancer
+      summary: Report the outcomes of a separate load balancer
+      description: |
+        `tribune lb` calls this every few seconds. The agent sets the reporter's kind and node, and
+        passes the report on to the leader. At most 64 processes can report through one agent.
+      requestBody:
+        description: One report of at most 48 kB.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/OutcomeReport'
+      responses:
+        '200':
+          description: What has happened to the report.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/LoadBalancerReceipt'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '413':
+          description: The body is too large.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/agent/load-balancers/answer/{id}:
+    put:
+      tags: [Load balancers]
+      operationId: answerLoadBalancerInquiry
+      summary: Answer a question about the routes of a separate load balancer
+      description: |
+        `tribune lb` calls this for each question that it has received with the response to a
+        report.
+      parameters:
+        - name: id
+          in: path
+          required: true
+          description: The ID of the question.
+          schema:
+            type: string
+      requestBody:
+        description: The answer, of at most 1 MB. Its format is internal to Tribune.
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        '200':
+          description: The agent has passed the answer on, or nobody waits for it any longer.
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '413':
+          description: The body is too large.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
 components:
   schemas:
     LoadBalancedService:
@@ -236,6 +462,20 @@ components:
         - WarningCount
         - Certificates
       properties:
+        Node:
+          type: string
+          description: >-
+            The node of the agent that runs the front door, or through which it reports. Empty if
+            the front door was asked directly.
+        Process:
+          type: string
+          description: >-
+            The host name and first listener of a `tribune lb` process. Empty for a front door in
+            an agent, or one that was asked directly.
+        Machine:
+          type: string
+          description: >-
+            The IP address of the front door's machine. Empty if the front door was asked directly.
         Listeners:
           type: array
           items:
@@ -312,6 +552,9 @@ components:
         Origin:
           type: string
           description: The setting, Fabio tag or Traefik router that declares the route.
+        Name:
+          type: string
+          description: The short name of the route in access logs and in `GET /v1/status/activity`.
         Protocol:
           type: string
           description: The protocol of the route.
@@ -347,9 +590,24 @@ components:
           description: >-
             True if the route is disabled, because its definition cannot be applied safely.
             An HTTP route then responds with status 503.
+        ClosedReason:
+          type: string
+          description: Why the route is disabled. Absent if it is not.
         NeedsClientCertificate:
           type: boolean
           description: True if clients must present a certificate.
+        Traffic:
+          type: array
+          items:
+            $ref: '#/components/schemas/ActivityOutcomes'
+          description: >-
+            The requests of the last minute, for each service of the route. Absent if there were
+            none.
+        Instances:
+          type: array
+          items:
+            $ref: '#/components/schemas/LoadBalancedService'
+          description: The instances of each backend. Present only with the parameter `origin`.
     FrontDoorBackend:
       type: object
       description: A service that gets the requests of a route.
@@ -425,6 +683,20 @@ components:
         - Backends
         - IsPending
       properties:
+        Node:
+          type: string
+          description: >-
+            The node of the agent that runs the front door, or through which it reports. Empty if
+            the front door was asked directly.
+        Process:
+          type: string
+          description: >-
+            The host name and first listener of a `tribune lb` process. Empty for a front door in
+            an agent, or one that was asked directly.
+        Machine:
+          type: string
+          description: >-
+            The IP address of the front door's machine. Empty if the front door was asked directly.
         Listen:
           type: string
           description: The address of the listener.
@@ -550,3 +822,73 @@ components:
         Reason:
           type: string
           description: Why the route does not get the request.
+    FrontDoorRouteList:
+      type: object
+      description: The routes of the front doors in a datacenter.
+      required: [IsComplete, Errors, FrontDoors]
+      properties:
+        IsComplete:
+          type: boolean
+          description: >-
+            False if there may be front doors that the agent could not find, because no server has
+            answered or the token lacks `operator:read`.
+        Errors:
+          type: array
+          items:
+            $ref: '#/components/schemas/FrontDoorError'
+          description: The front doors that have not answered.
+        FrontDoors:
+          type: array
+          items:
+            $ref: '#/components/schemas/FrontDoorRoutes'
+          description: One entry for each front door that has answered.
+    UrlExplanationList:
+      type: object
+      description: What the front doors in a datacenter would do with a request.
+      required: [IsComplete, Errors, FrontDoors]
+      properties:
+        IsComplete:
+          type: boolean
+          description: >-
+            False if there may be front doors that the agent could not find, because no server has
+            answered or the token lacks `operator:read`.
+        Errors:
+          type: array
+          items:
+            $ref: '#/components/schemas/FrontDoorError'
+          description: The front doors that have not answered.
+        FrontDoors:
+          type: array
+          items:
+            $ref: '#/components/schemas/UrlExplanation'
+          description: One entry for each front door that has answered.
+    FrontDoorError:
+      type: object
+      description: Why a front door has not answered.
+      required: [Node, Error]
+      properties:
+        Node:
+          type: string
+          description: The node of the front door.
+        Error:
+          type: string
+          description: The reason.
+    LoadBalancerReceipt:
+      type: object
+      description: The response to the report of a separate load balancer.
+      required: [IsAccepted, IsRefused, Inquiries]
+      properties:
+        IsAccepted:
+          type: boolean
+          description: True if the leader has the report.
+        IsRefused:
+          type: boolean
+          description: >-
+            True if the servers do not accept reports for now, for example because they are too
+            old.
+        Inquiries:
+          type: array
+          items:
+            type: object
+          description: >-
+            The questions that wait for this load balancer. Their format is internal to Tribune.

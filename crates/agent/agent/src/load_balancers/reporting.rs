@@ -22,7 +22,7 @@ use tribune_outcomes::balancer::{
 };
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Port, PortTest, Tracker};
 
-use super::route_trackers::{RouteKey, RouteTrackers};
+use super::route_trackers::{CatalogView, RouteKey, RouteTrackers};
 
 /// A balancer cannot follow the catalog just after its start, or during an election. Its state
 /// mentions that only once it has lasted this long.
@@ -111,10 +111,14 @@ impl Monitored {
     }
 
     fn record_traffic(&self, routes: &mut RouteTrackers, update_failure: Option<&Failure>) {
-        let catalog_cause = match (update_failure, &self.monitor) {
+        let cause = match (update_failure, &self.monitor) {
             (Some(failure), _) => failure.cause.clone(),
             (None, Monitor::Plain { updates, .. }) => updates.last_cause(),
             (None, Monitor::FrontDoor(_)) => Cause::Unknown,
+        };
+        let catalog = CatalogView {
+            cause,
+            is_remote: self.datacenter.is_some(),
         };
         for counted in self.take_traffic() {
             let service = match &self.datacenter {
@@ -126,7 +130,7 @@ impl Monitored {
             let name = counted.route.unwrap_or_else(|| self.address.to_string());
             let key = RouteKey { name, service };
             if !counted.is_named_by_host || routes.is_worth_tracking(&key, &counted.traffic) {
-                routes.add(key, counted.traffic, &catalog_cause);
+                routes.add(key, counted.traffic, &catalog);
             }
         }
     }

@@ -26,6 +26,15 @@ pub(super) struct RouteKey {
     pub service: String,
 }
 
+/// What a balancer knows about the catalog from which it takes its instances.
+#[derive(Default)]
+pub(super) struct CatalogView {
+    /// Why the balancer cannot read the catalog, if it cannot.
+    pub cause: Cause,
+    /// True for the catalog of another datacenter.
+    pub is_remote: bool,
+}
+
 impl RouteTrackers {
     pub fn new(outcomes: Outcomes) -> RouteTrackers {
         RouteTrackers {
@@ -46,8 +55,7 @@ impl RouteTrackers {
         !is_made_up && self.trackers.len() < ROUTES_BY_HOST_MAX
     }
 
-    /// Adds the traffic of a route. `catalog_cause` says why the balancer cannot read the catalog.
-    pub fn add(&mut self, key: RouteKey, traffic: Traffic, catalog_cause: &Cause) {
+    pub fn add(&mut self, key: RouteKey, traffic: Traffic, catalog: &CatalogView) {
         let now = Instant::now();
         let (tracker, used_at) = self.trackers.entry(key).or_insert_with_key(|key| {
             let activity = Activity::of(Part::Route).for_service(&key.service);
@@ -60,7 +68,7 @@ impl RouteTrackers {
         };
         let failure = traffic
             .last_fault
-            .map(|fault| Failure::new(cause_of(fault.kind, catalog_cause), &fault.text));
+            .map(|fault| Failure::new(cause_of(fault.kind, catalog), &fault.text));
         tracker.add(counts, failure);
     }
 
@@ -70,10 +78,12 @@ impl RouteTrackers {
     }
 }
 
-fn cause_of(kind: FaultKind, catalog_cause: &Cause) -> Cause {
+fn cause_of(kind: FaultKind, catalog: &CatalogView) -> Cause {
     match kind {
+        // The servers would look for the instances in their own catalog, and call them missing.
+        FaultKind::NoHealthyInstance if catalog.is_remote => Cause::Unknown,
         FaultKind::NoInstance | FaultKind::NoHealthyInstance => Cause::NoInstance,
-        FaultKind::InstancesUnread => catalog_cause.clone(),
+        FaultKind::InstancesUnread => catalog.cause.clone(),
         FaultKind::AtLimit => Cause::Overloaded,
         FaultKind::ConnectionRefused => Cause::ConnectionRefused,
         FaultKind::Unreachable => Cause::Unreachable,
@@ -114,7 +124,7 @@ mod tests {
         assert!(!trackers.is_worth_tracking(&key(), &missing));
         assert!(trackers.is_worth_tracking(&key(), &unhealthy));
 
-        trackers.add(key(), one_request(None), &Cause::Unknown);
+        trackers.add(key(), one_request(None), &CatalogView::default());
         assert!(trackers.is_worth_tracking(&key(), &missing));
     }
 }

@@ -95,7 +95,7 @@ struct Balancing {
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let configs = settings::read(flags)?;
     let is_json = false;
-    let (log, telemetry) = install_log("info", is_json)?;
+    let (log, telemetry) = install_log(flags.text_or("log-level", "info"), is_json)?;
     rlimit::raise();
     let client = if settings::has_own_datacenter(flags, &configs) {
         // Here `-datacenter` selects only the services to balance, and is already in the balancers'

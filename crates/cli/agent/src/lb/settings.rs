@@ -153,6 +153,10 @@ pub const FLAGS: &[Flag] = &[
         "listen-https",
         "The address to listen on for HTTPS, such as :443.",
     ),
+    Flag::text(
+        "log-level",
+        "The log level: debug, info (the default), warn or error.",
+    ),
     Flag::uint(
         "max-connections",
         "The limit on client connections and HTTP/2 requests together, for each listener; 10000 by \
@@ -331,7 +335,7 @@ pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool 
 fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerError> {
     if let Some(keys) = block.as_object_mut() {
         for flag in FLAGS {
-            let is_for_command = matches!(flag.name, "config-file" | "status-listen");
+            let is_for_command = matches!(flag.name, "config-file" | "log-level" | "status-listen");
             if !is_for_command && let Some(value) = value_of(flag, flags) {
                 set(keys, flag.name, value);
             }

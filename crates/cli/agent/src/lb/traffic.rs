@@ -12,15 +12,12 @@ pub(super) fn describe(report: &ActivityReport) -> String {
     };
     let Counts { attempts, failures } = report.minute;
     let noun = if attempts == 1 { "request" } else { "requests" };
-    let counts = format!("{failures} of {attempts} {noun}{service} failed");
+    let counts = format!("{failures} of {attempts} {noun}{service} failed in the last minute");
     match &report.last_failure {
         None => counts,
         Some(last) => {
             let age_s = Duration::from_millis(last.age_ms).as_secs();
-            format!(
-                "{counts}; the last one {age_s}s ago: {}",
-                last.failure.error
-            )
+            format!("{counts}; the latest {age_s}s ago: {}", last.failure.error)
         }
     }
 }

@@ -209,7 +209,7 @@ fn text(result: &UrlResult) -> String {
     let explanation = &report.explanation;
     let mut rows = vec![("Result", result_text(result))];
     for counted in report.traffic() {
-        rows.push(("Last minute", traffic::describe(counted)));
+        rows.push(("Traffic", traffic::describe(counted)));
     }
     for ProbeStep {
         step,

@@ -157,6 +157,21 @@ fn a_report_cannot_speak_for_an_agent_or_be_of_any_size() {
 }
 
 #[test]
+fn a_separate_balancer_says_which_permission_its_reports_need() {
+    let acl = r#"acl { enabled = true, default_policy = "deny" }"#;
+    let agent = AgentCommand::dev(program_path()).config(acl).start();
+    let agent = agent.expect("the agent starts");
+    let listen = format!("-listen={}", new_address());
+    let mut lb = start_lb(agent.http, &["-service=web", "-log-level=debug", &listen]);
+    for line in [
+        "needs node:read on the agent's node",
+        "sent a report of outcomes",
+    ] {
+        lb.wait_for_log(line).expect("a line");
+    }
+}
+
+#[test]
 fn the_debug_log_follows_one_request_through_each_decision() {
     let address = new_address();
     let command = AgentCommand::dev(program_path()).config(&from_tags(address));
