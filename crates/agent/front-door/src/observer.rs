@@ -221,6 +221,9 @@ impl Observer {
             ..UrlReport::default()
         };
 
+        if explanation.outcome == Outcome::NoRoute {
+            report.problems.extend(self.lost_route(&question, &table));
+        }
         let route_row = explanation.route.as_ref();
         let matched_route = route_row.and_then(|row| route_of(&table, row));
         if explanation.outcome == Outcome::Forward
@@ -253,6 +256,17 @@ impl Observer {
             explanation,
             ..report
         })
+    }
+
+    /// Names the route that would have taken the request, if its service has recently disappeared.
+    fn lost_route(&self, question: &Question, table: &Table) -> Option<String> {
+        let lost = self.edge.lost_routes();
+        let mut routes = lost.iter().rev().map(|entry| &entry.route);
+        let route = routes.find(|route| question.matches(route, table.settings()))?;
+        Some(format!(
+            "the route from the {} has disappeared with the last instance of that service",
+            route.origin
+        ))
     }
 
     fn listen_address(&self, listener: &str) -> Option<String> {
@@ -486,6 +500,21 @@ mod tests {
             );
         }
         assert_eq!(ask(&observer, "http://a/").obstacle, "");
+    }
+
+    #[tokio::test]
+    async fn a_route_that_left_with_its_service_is_named() {
+        let observer = observer(&json!({ "listen": ":80", "routes_from_tags": true }));
+        for rows in [vec![SharedRow::new(row("web", "urlprefix-a/"))], Vec::new()] {
+            observer.edge.set_service("web", rows, &BTreeSet::new());
+        }
+        let is_named = |url| {
+            ask(&observer, url)
+                .problems
+                .concat()
+                .contains("urlprefix-a/")
+        };
+        assert!(is_named("http://a/") && !is_named("http://b/"));
     }
 
     #[tokio::test]

@@ -35,7 +35,7 @@ const ROUTES_MAX: usize = 1000;
 /// The most nodes that one request asks.
 const NODES_MAX: usize = 64;
 
-/// Passes the report of a `tribune lb` on to the leader, and returns the inquiries that wait for it.
+/// Passes the report of a `tribune lb` on to the leader, and returns its open inquiries.
 pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = &api.config.node.name;
     let permissions = access::permissions(&api, &call.caller).await?;

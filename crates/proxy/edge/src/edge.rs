@@ -23,7 +23,7 @@ use tribune_cert_store::CertificateStore;
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Effect, Warning};
 use tribune_routes::settings::Listener;
-use tribune_routes::table::{Changes, Table};
+use tribune_routes::table::{Changes, Entry, Table};
 
 use crate::backends::{Backends, CatalogWatch, Rows, SharedRow, status};
 use crate::config::Config;
@@ -223,6 +223,11 @@ impl Edge {
     /// Returns the traffic of each route that has had requests since the previous call.
     pub fn take_traffic(&self) -> Vec<RouteTraffic> {
         traffic::take(&self.shared)
+    }
+
+    /// Returns the routes that have recently disappeared with the last instance of their service.
+    pub fn lost_routes(&self) -> Vec<Arc<Entry>> {
+        self.shared.lost_routes.current()
     }
 
     pub fn table(&self) -> Table {

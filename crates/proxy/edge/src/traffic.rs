@@ -149,7 +149,7 @@ impl LostRoutes {
     }
 
     /// Forgets the routes whose time is over, and returns the others.
-    fn current(&self) -> Vec<Arc<Entry>> {
+    pub fn current(&self) -> Vec<Arc<Entry>> {
         let mut routes = lock(&self.routes);
         let now = now();
         routes.retain(|lost| now < lost.forget_at);

@@ -112,8 +112,8 @@ impl<'a> FrontDoors<'a> {
         }
         if !list.is_complete {
             return Failure::text(format!(
-                "{NONE_HERE}. To find those on other nodes, the command needs a server, and a token \
-                 with operator:read"
+                "{NONE_HERE}. To find those on other nodes, the command needs a server, and a \
+                 token with operator:read"
             ));
         }
         let place = match self.node {

@@ -22,7 +22,7 @@ use tribune_routes::explain::Outcome;
 use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage};
 use tribune_routes::report::UrlReport;
 
-/// How long the probe waits at each step. A front door may itself wait five seconds for the catalog.
+/// How long the probe waits at each step. A front door may wait five seconds for the catalog.
 const STEP_TIME_MAX: Duration = Duration::from_secs(7);
 /// A front door closes a connection at once if it finds no route or instance for it.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);

@@ -93,8 +93,8 @@ impl Channel {
                 if !self.has_warned.swap(true, Relaxed) {
                     tracing::warn!(
                         error = %Error::refusal(response.status, &response.body),
-                        "the agent refuses this load balancer's reports, so `tribune status` cannot \
-                         show its failures. Its token needs node:read on the agent's node"
+                        "the agent refuses this load balancer's reports, so `tribune status` \
+                         cannot show its failures. Its token needs node:read on the agent's node"
                     );
                 }
                 Delivery::Refused

@@ -66,8 +66,8 @@ certificate, route or instance for it, or if real requests or the probe fail.
         ),
         Flag::text(
             "try-ca-file",
-            "A PEM file with the CA that -try trusts for the listener's certificate; by default the \
-             system's.",
+            "A PEM file with the CA that -try trusts for the listener's certificate; by default \
+             the system's.",
         ),
     ],
     run: Run::Flags(run),

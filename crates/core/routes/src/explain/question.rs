@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::url::Url;
 
-use crate::model::{Request, Transport};
+use crate::model::{Request, Route, Transport};
 use crate::settings::{Listener, Settings};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,12 @@ pub enum QuestionError {
 impl Question {
     pub fn split_url(&self) -> Url<'_> {
         Url::split(self.url.trim())
+    }
+
+    /// Returns true if `route` would match the request on a balancer with these settings.
+    pub fn matches(&self, route: &Route, settings: &Settings) -> bool {
+        self.request(settings)
+            .is_ok_and(|(request, _)| route.matches(&request))
     }
 
     /// Builds the hypothetical request that the user asks about, and chooses the load balancer's

@@ -199,7 +199,7 @@ async fn connect(
             Err(error) => {
                 let instance = &*target.instance.id;
                 let reason = error.to_string();
-                tracing::debug!(%client, instance, reason, attempt, "cannot connect to an instance");
+                tracing::debug!(%client, instance, reason, attempt, "cannot reach an instance");
                 // It is not the instance's fault if this process is out of descriptors or ports.
                 let is_own_fault = matches!(error, ConnectError::Exhausted(..));
                 if !is_own_fault {
