@@ -83,7 +83,7 @@ struct Options {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Rounds; the cases alternate, and medians are printed;
-    /// "fleet", "growth", "scale" and "mesh" run once
+    /// "fleet", "reports", "growth", "scale" and "mesh" run once
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds that a throughput case loads the server in each round

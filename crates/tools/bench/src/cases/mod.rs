@@ -16,6 +16,7 @@ mod mesh;
 mod mixed;
 mod peers;
 mod push;
+mod reports;
 mod run;
 mod scale;
 mod tls;
@@ -82,6 +83,7 @@ cases! { NAMED_CASES:
     "views" => views::one_change,
     "consul-agents" => consul_agents::watchers,
     "fleet" => views::fleet,
+    "reports" => reports::healthy_agents,
     "mixed" => mixed::memory,
     "push" => push::last_node,
     "history-puts" => history::puts,
@@ -97,4 +99,4 @@ cases! { NAMED_CASES:
 }
 
 /// One round of these takes minutes.
-pub const SINGLE_ROUND: [&str; 4] = ["fleet", "growth", "scale", "mesh"];
+pub const SINGLE_ROUND: [&str; 5] = ["fleet", "reports", "growth", "scale", "mesh"];

@@ -30,7 +30,7 @@ const START_EVERY: Duration = Duration::from_millis(3);
 const STEADY_TIME: Duration = Duration::from_secs(15);
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(300);
 
-struct Servers {
+pub struct Servers {
     commands: Vec<AgentCommand>,
     agents: Vec<Agent>,
     services: usize,
@@ -38,7 +38,7 @@ struct Servers {
 }
 
 impl Servers {
-    async fn start(
+    pub async fn start(
         options: &Options,
         count: usize,
         (services, instances): (usize, usize),
@@ -91,13 +91,13 @@ impl Servers {
         self.commands[0].http()
     }
 
-    fn fleet(&self, count: usize) -> Fleet {
+    pub fn fleet(&self, count: usize) -> Fleet {
         let addresses: Vec<_> = self.commands.iter().map(AgentCommand::rpc).collect();
         Fleet::start(count, &addresses, Arc::default())
     }
 
     /// The milliseconds of CPU of all servers, and the bytes of all packets on this machine.
-    fn used(&self) -> Result<[f64; 2]> {
+    pub fn used(&self) -> Result<[f64; 2]> {
         let cpu = self
             .agents
             .iter()
@@ -107,7 +107,7 @@ impl Servers {
         Ok([millis(cpu), bytes as f64])
     }
 
-    fn used_since(&self, [cpu, bytes]: [f64; 2]) -> Result<[f64; 2]> {
+    pub fn used_since(&self, [cpu, bytes]: [f64; 2]) -> Result<[f64; 2]> {
         self.used().map(|now| [now[0] - cpu, now[1] - bytes])
     }
 }
