@@ -6,8 +6,10 @@ use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Page, Parsed, Run, decode, hints};
 use tribune_client::raw;
+use tribune_diagnosis::describe_requests;
 use tribune_diagnosis::report::{
-    Area, Diagnosis, Omitted, Problem, Unchecked, UncheckedReason, Verdict,
+    Area, Diagnosis, FailedRequests, Mute, Omitted, Problem, Severity, Unchecked, UncheckedReason,
+    Verdict,
 };
 
 pub const COMMAND: Command = Command {
@@ -24,6 +26,7 @@ be checked, for example because the token lacks a permission.
 The exit code suits monitoring systems. It is 0 if all is well, 1 for
 warnings, and 2 if a problem is critical. It is 3 if the agent does not
 answer, or if no problem was found but something could not be checked.
+A muted problem is listed last, and does not change the exit code.
 ",
     flags: &[
         FORMAT_FLAG,
@@ -94,6 +97,7 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
         if needs_token {
             gaps.retain(|gap| gap.reason != UncheckedReason::Permission);
         }
+        gaps.extend(&diagnosis.caveats);
         console.print(&text(&diagnosis, &gaps));
         if console.is_terminal() && !diagnosis.problems.is_empty() {
             console.hint(&format!("For more on each problem, see {}", Page::PROBLEMS));
@@ -155,12 +159,13 @@ fn text(diagnosis: &Diagnosis, gaps: &[&Unchecked]) -> String {
             kind,
             severity,
             count,
+            is_muted,
         } in &diagnosis.omitted
         {
             lines.push(format!(
                 "  {count} more of the kind {} ({})",
                 kind.name(),
-                severity.name()
+                label(*severity, *is_muted)
             ));
         }
     }
@@ -175,19 +180,33 @@ fn text(diagnosis: &Diagnosis, gaps: &[&Unchecked]) -> String {
 }
 
 fn headline(diagnosis: &Diagnosis) -> String {
-    let Diagnosis {
-        datacenter, total, ..
-    } = diagnosis;
-    let problems = if *total == 1 {
-        "1 problem".to_owned()
-    } else {
-        format!("{total} problems")
-    };
-    match diagnosis.status {
+    let datacenter = &diagnosis.datacenter;
+    let problems = count_problems(diagnosis.total.saturating_sub(diagnosis.muted));
+    let verdict = match diagnosis.status {
         Verdict::Well => format!("All is well in {datacenter}."),
         Verdict::Warning => format!("Warning: {problems} in {datacenter}."),
         Verdict::Critical => format!("Critical: {problems} in {datacenter}."),
         Verdict::Unknown => format!("Unknown: not everything in {datacenter} could be checked."),
+    };
+    match diagnosis.muted {
+        0 => verdict,
+        muted => format!("{verdict} Muted: {}.", count_problems(muted)),
+    }
+}
+
+fn count_problems(count: usize) -> String {
+    if count == 1 {
+        "1 problem".to_owned()
+    } else {
+        format!("{count} problems")
+    }
+}
+
+fn label(severity: Severity, is_muted: bool) -> String {
+    if is_muted {
+        format!("muted {}", severity.name())
+    } else {
+        severity.name().to_owned()
     }
 }
 
@@ -206,6 +225,7 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
     let nodes = (problem.nodes.count > 1).then(|| problem.nodes.to_string());
     let details = [
         ("Cause:", problem.cause.replace('\n', " ")),
+        ("Failed:", failed_requests(problem)),
         ("Since:", since.unwrap_or_default()),
         ("Nodes:", nodes.unwrap_or_default()),
         ("Down:", unavailable.unwrap_or_default()),
@@ -213,14 +233,45 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ("Callers:", problem.callers.to_string()),
         ("Calls:", problem.calls.clone()),
         ("Copies:", problem.copies.to_string()),
+        (
+            "Muted:",
+            problem.mute.as_ref().map(describe_mute).unwrap_or_default(),
+        ),
         ("Next:", problem.next_step.clone()),
         ("Run:", problem.command.clone()),
+        ("ID:", problem.id.clone()),
     ];
-    let mut lines = vec![format!("[{}] {}", problem.severity.name(), problem.summary)];
+    let severity = label(problem.severity, problem.mute.is_some());
+    let mut lines = vec![format!("[{severity}] {}", problem.summary)];
     for (label, value) in details {
         if !value.is_empty() {
             lines.push(format!("  {label:<9}{value}"));
         }
     }
     lines
+}
+
+/// Lists the problem's own failed requests, and those that fail because of it.
+fn failed_requests(problem: &Problem) -> String {
+    let part = problem.part.filter(|part| !part.is_job());
+    let own = part.map(|part| FailedRequests {
+        part,
+        service: problem.subject.service.clone(),
+        attempts: problem.attempts,
+        failures: problem.failures,
+    });
+    let all = own.iter().chain(&problem.requests);
+    let phrases: Vec<String> = all.map(describe_requests).collect();
+    phrases.join(", ")
+}
+
+fn describe_mute(mute: &Mute) -> String {
+    let mut text = format!("until {}", mute.until);
+    if !mute.by.is_empty() {
+        text.push_str(&format!(", by {}", mute.by));
+    }
+    if !mute.reason.is_empty() {
+        text.push_str(&format!(": {}", mute.reason));
+    }
+    text
 }

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
 use tribune_sorted::SortedMap;
 
+use crate::access::Viewer;
 use crate::facts::Facts;
-use crate::finding::Finding;
+use crate::finding::{Dependency, Finding};
 use crate::report::ProblemKind::{BalancerCertificate, BalancerFailing, BalancerTags};
-use crate::report::Severity;
-use crate::upkeep::{day_of, expiring};
-use crate::viewer::Viewer;
+use crate::report::{Reason, Severity};
+use crate::rules::{day_of, expiring};
 
 /// Each key below it has JSON: a list of [`CertificateTrouble`], or a [`RoutingReport`]. Earlier
 /// servers skip whatever is not a list.
@@ -113,7 +113,9 @@ fn failure(report: &RoutingReport, node: &str) -> Option<Finding> {
     finding.severity = Severity::critical_if(!failures.is_empty());
     node.clone_into(&mut finding.subject.node);
     finding.nodes.insert(node.to_owned());
-    Some(finding.because(&format!("{balancer}: {}", causes.join("; "))))
+    finding.breaks.push(Dependency::balancers_on(node));
+    let error = format!("{balancer}: {}", causes.join("; "));
+    Some(finding.because(Reason::BalancerError).with_error(&error))
 }
 
 /// Any service can have a wrong tag, which must not page anybody.
@@ -121,7 +123,7 @@ fn refusal(service: &str, node: &str, cause: &str) -> Finding {
     let mut finding = Finding::warning(BalancerTags, service);
     service.clone_into(&mut finding.subject.service);
     node.clone_into(&mut finding.subject.node);
-    finding.because(cause)
+    finding.because(Reason::TagsRefused).with_error(cause)
 }
 
 fn finding(reports: &[(String, CertificateTrouble)], now_ms: u64) -> Option<Finding> {
@@ -136,5 +138,12 @@ fn finding(reports: &[(String, CertificateTrouble)], now_ms: u64) -> Option<Find
     finding.subject.certificate.clone_from(&worst.name);
     finding.subject.node.clone_from(node);
     finding.nodes = reports.iter().map(|(node, _)| node.clone()).collect();
-    Some(finding.because(&worst.cause))
+    finding
+        .breaks
+        .push(Dependency::Certificate(worst.name.clone()));
+    Some(
+        finding
+            .because(Reason::CertificateError)
+            .with_error(&worst.cause),
+    )
 }

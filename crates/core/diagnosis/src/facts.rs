@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_mesh_model::intention::Verdict;
-use tribune_outcomes::KnownReport;
+use tribune_outcomes::{Cause, KnownReport};
 use tribune_state::catalog::CheckRow;
 use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::push::HeldReport;
 use tribune_state::{Index, View};
 
-use crate::report::UncheckedReason;
+use crate::report::{Reason, UncheckedReason};
 
 pub struct Facts {
     pub now_ms: u64,
@@ -27,9 +27,23 @@ pub struct Facts {
     pub decisions: BTreeMap<ServicePair, Decision>,
     /// Tribune's agents that answer gossip.
     pub agents: Vec<RunningAgent>,
+    /// The servers of this cluster that gossip has lost. They may no longer be members of it.
+    pub failed_servers: BTreeSet<String>,
     pub federation: FederationFacts,
     pub consul: ConsulFacts,
     pub outcomes: OutcomeFacts,
+    pub mutes: Vec<MuteRule>,
+}
+
+/// An operator's request to mute some problems.
+#[derive(Clone, Debug, Default)]
+pub struct MuteRule {
+    /// The id of one problem, or the name of a whole kind.
+    pub id: String,
+    pub reason: String,
+    pub until_ms: u64,
+    /// Who made the request.
+    pub by: String,
 }
 
 /// What agents and balancers have reported about their requests and jobs.
@@ -67,7 +81,7 @@ pub struct ConsulFacts {
 #[derive(Clone, Debug)]
 pub struct LeaderFacts {
     /// Why there is no leader; none if there is one.
-    pub absence: Option<String>,
+    pub absence: Option<LeaderAbsence>,
     /// The time since its last message to this server; zero on the leader itself.
     pub last_contact_ms: u64,
     pub servers: Result<Vec<ServerHealth>, UncheckedReason>,
@@ -77,10 +91,10 @@ pub struct LeaderFacts {
 }
 
 impl LeaderFacts {
-    pub fn absent(cause: String) -> LeaderFacts {
+    pub fn absent(absence: LeaderAbsence) -> LeaderFacts {
         let reason = UncheckedReason::NoLeader;
         LeaderFacts {
-            absence: Some(cause),
+            absence: Some(absence),
             last_contact_ms: 0,
             servers: Err(reason),
             refusals: Err(reason),
@@ -95,6 +109,23 @@ impl LeaderFacts {
             self.refusals.as_ref().err(),
             self.calls.as_ref().err(),
         ] == [Some(&UncheckedReason::LeaderSilent); 3]
+    }
+}
+
+/// Why a server knows no leader.
+#[derive(Clone, Debug)]
+pub struct LeaderAbsence {
+    pub reason: Reason,
+    /// What another server has said about it, if anything.
+    pub error: String,
+}
+
+impl From<Reason> for LeaderAbsence {
+    fn from(reason: Reason) -> LeaderAbsence {
+        LeaderAbsence {
+            reason,
+            error: String::new(),
+        }
     }
 }
 
@@ -188,8 +219,8 @@ pub struct RunningAgent {
     pub has_envoy: bool,
     /// True if it cannot write one of its services or checks to the catalog.
     pub has_refused_token: bool,
-    /// True if it is a client agent that reaches no server.
-    pub is_cut_off: bool,
+    /// Set if it is a client agent that reaches no server. An older agent names no cause.
+    pub cut_off: Option<Cause>,
     /// The seconds by which the clock of a server is ahead of the leader's; 0 if they agree.
     pub clock_offset_s: i64,
     pub is_server: bool,

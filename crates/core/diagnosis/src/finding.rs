@@ -1,49 +1,59 @@
-//! A problem while its effects are still collected, before it is cut to size and put into words.
+//! What one rule has found, and how that relates to what other rules may find.
+//!
+//! A rule never sees the findings of another. It only declares what its finding breaks, depends on
+//! and supersedes. From these relations, [`crate::fold`] decides which findings are problems.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use tribune_api::time::GoTime;
-use tribune_state::ServiceName;
+use tribune_outcomes::{Counts, Part};
+use tribune_sorted::SortedMap;
+use tribune_state::{NodeName, ServiceName};
 
-use crate::report::{Names, Problem, ProblemKind, Severity, Subject};
+use crate::report::{FailedRequests, Names, Problem, ProblemKind, Reason, Severity, Subject};
+use crate::shorten::{NAMES_MAX, cut_key, cut_name, cut_text};
 use crate::wording;
 
-/// Longer causes and names are cut, and a list has only its first names.
-const CAUSE_BYTES_MAX: usize = 1000;
-const NAME_BYTES_MAX: usize = 256;
-const NAMES_MAX: usize = 5;
-
-/// The fields mean the same as in [`Problem`].
+/// Fields without a comment mean the same as in [`Problem`].
 #[derive(Debug, Default)]
 pub(crate) struct Finding {
     pub kind: ProblemKind,
-    /// Tells it from the others of its kind.
+    /// Tells the problem from others of its kind. Findings with the same kind and key are merged.
     pub key: String,
     pub severity: Severity,
-    pub cause: String,
-    /// Replaces the one of its kind.
-    pub next_step: Option<&'static str>,
+    pub reason: Reason,
+    pub error: String,
     pub output: String,
     pub since_ms: Option<u64>,
     pub subject: Subject,
+    pub part: Option<Part>,
+    /// The recent attempts and failures. Of several similar findings, the one with the most failures
+    /// describes the problem.
+    pub counts: Counts,
     pub is_flapping: bool,
     pub count: usize,
     pub total: usize,
     pub nodes: BTreeSet<String>,
     pub effects: Effects,
-}
 
-/// What follows from a problem, and is therefore not listed by itself.
-#[derive(Debug, Default)]
-pub(crate) struct Effects {
-    pub unavailable: BTreeSet<String>,
-    pub affected: BTreeSet<String>,
-    pub callers: BTreeSet<String>,
-    /// How their calls fail.
-    pub calls: String,
-    pub copies: BTreeSet<String>,
-    /// The services to which calls may fail because of it, in lower case.
-    pub breaks: BTreeSet<ServiceName>,
+    /// What does not work while this finding exists.
+    pub breaks: Vec<Dependency>,
+    /// What could cause this finding, with the likeliest first.
+    pub depends_on: Vec<Dependency>,
+    /// The kinds and keys of findings that describe the same trouble less precisely.
+    pub supersedes: Vec<(ProblemKind, String)>,
+    /// What this finding adds to its cause, if it has one.
+    pub as_effect: Effects,
+    pub escalation: Escalation,
+    /// The last time at which the failure is known to have happened. If a dependency was repaired
+    /// later than that, the finding is only the aftermath. `None` means that it is current.
+    pub confirmed_at_ms: Option<u64>,
+    /// True if ordinary work, such as a deployment, looks the same for now. The finding is then a
+    /// problem only if requests fail because of it.
+    pub is_tentative: bool,
+    /// The key under which this finding is merged with its like, if many nodes have them.
+    pub widespread_key: Option<String>,
 }
 
 impl Finding {
@@ -62,105 +72,207 @@ impl Finding {
         }
     }
 
-    pub fn because(self, cause: &str) -> Finding {
+    /// Returns a warning about one node.
+    pub fn of_node(kind: ProblemKind, node: &str) -> Finding {
+        let mut finding = Finding::warning(kind, &node_key(node));
+        node.clone_into(&mut finding.subject.node);
+        finding
+    }
+
+    pub fn because(self, reason: impl Into<Reason>) -> Finding {
         Finding {
-            cause: cut(cause, CAUSE_BYTES_MAX),
+            reason: reason.into(),
             ..self
         }
     }
 
-    /// Keeps the earliest time at which it is known to have existed.
+    pub fn with_error(self, error: &str) -> Finding {
+        Finding {
+            error: cut_text(error),
+            ..self
+        }
+    }
+
+    /// Keeps the earliest time at which the problem is known to have existed.
     pub fn note_time(&mut self, time_ms: Option<u64>) {
         self.since_ms = self.since_ms.into_iter().chain(time_ms).min();
     }
 
-    pub fn order(&self) -> (Severity, ProblemKind, &str) {
-        (self.severity, self.kind, &self.key)
+    /// The order of the list of problems, in which the worst comes first.
+    pub fn compare_urgency(&self, other: &Finding) -> Ordering {
+        (self.severity, self.kind, &self.key).cmp(&(other.severity, other.kind, &other.key))
     }
 
     pub fn id(&self) -> String {
-        let kind = self.kind.name();
-        match self.key.len() {
-            0 => kind.to_owned(),
-            1..=NAME_BYTES_MAX => format!("{kind}/{}", self.key),
-            _ => format!("{kind}/{}{:016x}", cut_name(&self.key), fnv_hash(&self.key)),
+        if self.key.is_empty() {
+            self.kind.name().to_owned()
+        } else {
+            format!("{}/{}", self.kind.name(), cut_key(&self.key))
         }
     }
 
-    /// Its command names `remote`, for a viewer in another datacenter.
+    /// Cuts the finding to size, and puts it into words. `remote` is the name of this datacenter if
+    /// the viewer is in another one.
     pub fn into_problem(self, remote: Option<&str>) -> Problem {
+        // The counts of calls cover a whole minute, so they are in the reason instead.
+        let counts = self.part.map_or_else(Counts::default, |_| self.counts);
+        let since = self.since_ms.map(whole_seconds);
         let mut problem = Problem {
             id: self.id(),
             kind: self.kind,
             severity: self.severity,
-            cause: self.cause,
-            output: cut(&self.output, CAUSE_BYTES_MAX),
-            since: self
-                .since_ms
-                .map(|ms| GoTime::from_unix_ms(ms - ms % 1000))
-                .unwrap_or_default(),
-            subject: Subject {
-                service: cut_name(&self.subject.service),
-                node: cut_name(&self.subject.node),
-                service_id: cut_name(&self.subject.service_id),
-                check: cut_name(&self.subject.check),
-                caller: cut_name(&self.subject.caller),
-                datacenter: cut_name(&self.subject.datacenter),
-                prefix: cut_name(&self.subject.prefix),
-                certificate: cut_name(&self.subject.certificate),
-                expires: cut_name(&self.subject.expires),
-            },
+            reason: self.reason,
+            error: self.error,
+            output: cut_text(&self.output),
+            since: since.unwrap_or_default(),
+            subject: cut_subject(&self.subject),
+            part: self.part,
+            attempts: counts.attempts,
+            failures: counts.failures,
             count: self.count,
             total: self.total,
             is_flapping: self.is_flapping,
-            nodes: first_names(&self.nodes),
-            unavailable: first_names(&self.effects.unavailable),
-            affected: first_names(&self.effects.affected),
-            callers: first_names(&self.effects.callers),
-            calls: self.effects.calls,
-            copies: first_names(&self.effects.copies),
+            nodes: Names::first_of(&self.nodes),
+            unavailable: Names::first_of(&self.effects.unavailable),
+            affected: Names::first_of(self.effects.affected.difference(&self.effects.unavailable)),
+            callers: Names::first_of(&self.effects.callers),
+            requests: self.effects.first_requests(),
+            copies: Names::first_of(&self.effects.copies),
+            calls_reason: self.effects.calls,
             ..Problem::default()
         };
-        problem.summary = wording::summary(&problem);
-        let next_step = self
-            .next_step
-            .unwrap_or_else(|| wording::next_step(problem.kind));
-        next_step.clone_into(&mut problem.next_step);
-        problem.command = wording::command(&problem, remote).unwrap_or_default();
+        wording::describe(&mut problem, remote);
         problem
     }
 }
 
-pub(crate) fn first_names(all: &BTreeSet<String>) -> Names {
-    let names = all
-        .iter()
-        .take(NAMES_MAX)
-        .map(|name| cut_name(name))
-        .collect();
-    Names {
-        names,
-        count: all.len(),
+/// Something whose failure makes other things fail. Names of nodes and services are in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dependency {
+    Leader,
+    /// A majority of the voters.
+    Quorum,
+    /// The cluster accepts writes, which it does not in standby.
+    Writes,
+    /// The agent of a node runs, and reaches the servers.
+    Agent(NodeName),
+    Disk(NodeName),
+    Clock(NodeName),
+    /// The clock with which all agents compare theirs.
+    LeaderClock,
+    /// The load balancers on a node know their routes and instances.
+    Balancers(NodeName),
+    /// A certificate of a load balancer, by its host or file.
+    Certificate(String),
+    /// All checks of the node itself pass.
+    NodeChecks(NodeName),
+    /// All checks of the service and its sidecars pass.
+    ServiceChecks(ServiceName),
+    /// No instance of the service has failed.
+    EveryInstance(ServiceName),
+    /// At least one instance of the service is usable.
+    AnyInstance(ServiceName),
+    /// No node of the service is lost.
+    NodesOf(ServiceName),
+    /// The calls that the service makes in the mesh succeed.
+    CallsFrom(ServiceName),
+    Datacenter(String),
+    /// The datacenters agree on the primary.
+    Primary,
+    /// The nodes accept the keys under a prefix.
+    Keys(String),
+}
+
+impl Dependency {
+    pub fn agent_of(node: &str) -> Dependency {
+        Dependency::Agent(NodeName::from(node).folded())
+    }
+
+    pub fn disk_of(node: &str) -> Dependency {
+        Dependency::Disk(NodeName::from(node).folded())
+    }
+
+    pub fn clock_of(node: &str) -> Dependency {
+        Dependency::Clock(NodeName::from(node).folded())
+    }
+
+    pub fn balancers_on(node: &str) -> Dependency {
+        Dependency::Balancers(NodeName::from(node).folded())
     }
 }
 
-/// Marks a truncated string.
-pub(crate) const ELLIPSIS: char = '…';
-
-pub(crate) fn cut_name(name: &str) -> String {
-    cut(name, NAME_BYTES_MAX)
+/// Whether an effect makes its cause critical.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Escalation {
+    #[default]
+    Never,
+    /// A service has no usable instance. That is expected if the cause is planned work.
+    UnlessPlanned,
+    /// Real requests fail.
+    Always,
 }
 
-fn cut(text: &str, bytes_max: usize) -> String {
-    match text.split_at(text.floor_char_boundary(bytes_max)) {
-        (whole, "") => whole.to_owned(),
-        (start, _) => format!("{start}{ELLIPSIS}"),
+/// What follows from a problem, and is therefore not listed by itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Effects {
+    pub unavailable: BTreeSet<String>,
+    pub affected: BTreeSet<String>,
+    pub callers: BTreeSet<String>,
+    /// How the calls of `callers` fail.
+    pub calls: Option<Reason>,
+    /// The recent requests, by their service and by the part that serves them.
+    pub requests: SortedMap<(String, Part), Counts>,
+    pub copies: BTreeSet<String>,
+}
+
+impl Effects {
+    /// Adds other effects. The first description of failing calls is kept.
+    pub fn add(&mut self, other: Effects) {
+        self.unavailable.extend(other.unavailable);
+        self.affected.extend(other.affected);
+        self.callers.extend(other.callers);
+        self.copies.extend(other.copies);
+        if self.calls.is_none() {
+            self.calls = other.calls;
+        }
+        for (key, counts) in other.requests {
+            let sum = self.requests.entry(key).or_default();
+            *sum = sum.plus(counts);
+        }
+    }
+
+    fn first_requests(&self) -> Vec<FailedRequests> {
+        let first = self.requests.iter().take(NAMES_MAX);
+        let rows = first.map(|((service, part), counts)| FailedRequests {
+            part: *part,
+            service: cut_name(service),
+            attempts: counts.attempts,
+            failures: counts.failures,
+        });
+        rows.collect()
     }
 }
 
-/// Returns a hash of `text` that is the same on every machine and in every run.
-///
-/// Source: the 64-bit FNV-1a hash.
-fn fnv_hash(text: &str) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+/// The key of a problem that is about one node.
+pub(crate) fn node_key(node: &str) -> String {
+    NodeName::from(node).folded().to_string()
+}
+
+pub(crate) fn whole_seconds(time_ms: u64) -> GoTime {
+    GoTime::from_unix_ms(time_ms - time_ms % 1000)
+}
+
+fn cut_subject(subject: &Subject) -> Subject {
+    Subject {
+        service: cut_name(&subject.service),
+        node: cut_name(&subject.node),
+        service_id: cut_name(&subject.service_id),
+        check: cut_name(&subject.check),
+        caller: cut_name(&subject.caller),
+        datacenter: cut_name(&subject.datacenter),
+        prefix: cut_name(&subject.prefix),
+        certificate: cut_name(&subject.certificate),
+        expires: cut_name(&subject.expires),
+        activity: cut_name(&subject.activity),
+    }
 }

@@ -1,125 +1,140 @@
 //! Works out what is wrong in a datacenter: [`Facts`] go in, and a sorted [`Diagnosis`] comes out.
 //! The page Now, `tribune status` and the gauge `problems` all show it. See ADR 36.
 //!
+//! Each of the `rules` turns facts into findings. `fold` combines these into problems, and
+//! `wording` puts the problems into English.
+//!
 //! Invariants: one cause is one problem. Facts that a viewer may not read are left out before any
 //! are combined. A diagnosis that has not checked everything is never well.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod access;
 pub mod balancers;
-mod calls;
-mod catalog;
-mod clocks;
-mod configuration;
-mod consul_agents;
-mod cut_off;
-mod datacenters;
-mod denials;
 pub mod facts;
 mod finding;
-mod handover;
-mod history;
+mod fold;
+mod memory;
+mod muting;
 mod old_servers;
 pub mod report;
-mod servers;
+mod rules;
+mod shorten;
 mod unchecked;
-mod upkeep;
-mod viewer;
-mod visible_reports;
 mod wording;
 
 use tribune_ordering::Order;
+use tribune_outcomes::{Cause, Failure};
 use tribune_sorted::SortedMap;
 
-pub use self::catalog::notable_checks;
-pub use self::clocks::next_clock_offset_s;
-pub use self::configuration::failed_rollouts;
+pub use self::access::{Audience, Viewer, visible_reports};
 use self::facts::Facts;
 use self::finding::Finding;
-pub use self::handover::{Handover, Terms};
-pub use self::history::History;
+pub use self::memory::{Handover, History, Terms};
 pub use self::old_servers::{FailingRows, of_old_servers};
 use self::report::{Diagnosis, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason};
-pub use self::viewer::{Audience, Viewer};
-pub use self::visible_reports::visible_reports;
+pub use self::rules::{RULES, Rule, failed_rollouts, next_clock_offset_s, notable_checks};
+pub use self::wording::{command, describe_requests};
 
 /// The most problems of one kind, and of all kinds. The others are only counted.
 pub const PROBLEMS_OF_KIND_MAX: usize = 100;
 pub const PROBLEMS_MAX: usize = 500;
 
-/// What is wrong, as far as a viewer may know. `history` must have observed these facts.
+/// Returns what is wrong, as far as a viewer may know. `history` must have observed these facts.
 pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnosis {
+    diagnose_by(RULES, facts, history, viewer)
+}
+
+/// Like [`diagnose`], with the given rules. Their order does not change the result.
+pub fn diagnose_by(
+    rules: &[Rule],
+    facts: &Facts,
+    history: &History,
+    viewer: Viewer<'_>,
+) -> Diagnosis {
+    let findings = rules::apply(rules, facts, history, viewer);
+    let mut ranked = Vec::new();
+    for finding in fold::fold(findings, history) {
+        ranked.push((muting::mute_of(&finding, facts, viewer), finding));
+    }
+    ranked.order_by_key(|(mute, _)| mute.is_some());
+
     let mut problems = Vec::new();
+    let mut listed_of_kind = SortedMap::<ProblemKind, usize>::new();
     let mut omitted = SortedMap::new();
-    let mut listed = SortedMap::<ProblemKind, usize>::new();
-    for mut finding in find(facts, history, viewer) {
-        let of_kind = listed.entry(finding.kind).or_default();
-        if *of_kind >= PROBLEMS_OF_KIND_MAX || problems.len() >= PROBLEMS_MAX {
-            *omitted.entry((finding.severity, finding.kind)).or_default() += 1;
+    for (mute, mut finding) in ranked {
+        let listed = listed_of_kind.entry(finding.kind).or_default();
+        if *listed >= PROBLEMS_OF_KIND_MAX || problems.len() >= PROBLEMS_MAX {
+            let key = (mute.is_some(), finding.severity, finding.kind);
+            *omitted.entry(key).or_default() += 1;
             continue;
         }
-        *of_kind += 1;
-        // The history is that of all rows, so it may be about one that the viewer cannot read.
-        if finding.since_ms.is_none() || viewer.reads_catalog() {
-            // With all rows, it may be a part of one entry for its whole kind.
-            let of_kind = || history.since_ms(finding.kind.name());
-            finding.note_time(history.since_ms(&finding.id()).or_else(of_kind));
-        }
-        problems.push(finding.into_problem(viewer.remote_name(facts)));
+        *listed += 1;
+        add_remembered_start(&mut finding, history, viewer);
+        problems.push(Problem {
+            mute,
+            ..finding.into_problem(viewer.remote_name(facts))
+        });
     }
     let omitted = omitted
         .into_iter()
-        .map(|((severity, kind), count)| Omitted {
+        .map(|((is_muted, severity, kind), count)| Omitted {
             kind,
             severity,
             count,
+            is_muted,
         });
-    Diagnosis::new(
-        &facts.datacenter,
-        problems,
-        omitted.collect(),
-        unchecked::find(facts, viewer),
-    )
+    let gaps = unchecked::find(facts, history, viewer);
+    Diagnosis {
+        caveats: unchecked::caveats(facts, history),
+        ..Diagnosis::new(&facts.datacenter, problems, omitted.collect(), gaps)
+    }
 }
 
-/// All problems, the worst first.
-fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
-    let mut findings = catalog::find(facts, viewer);
-    cut_off::add(&mut findings, facts, history.is_forming(facts), viewer);
-    servers::add(&mut findings, facts, history, viewer);
-    findings.extend(clocks::find(facts, viewer));
-    findings.extend(datacenters::find(facts, history, viewer));
-    calls::add(&mut findings, facts, history, viewer);
-    findings.extend(consul_agents::find(facts, viewer));
-    findings.extend(denials::find(facts, viewer));
-    findings.extend(configuration::find(facts, viewer));
-    findings.extend(balancers::find(facts, viewer));
-    findings.extend(upkeep::find(facts, viewer));
-    findings.order_by(|one, other| one.order().cmp(&other.order()));
-    findings
+fn add_remembered_start(finding: &mut Finding, history: &History, viewer: Viewer<'_>) {
+    // The history was made from all facts, so its time may be that of an instance which this viewer
+    // may not know of. Prefer the finding's own time for such a viewer.
+    if finding.since_ms.is_some() && !viewer.reads_catalog() {
+        return;
+    }
+    // A viewer who sees all nodes may get one problem for the whole kind instead of this one.
+    let of_kind = || history.since_ms(finding.kind.name());
+    finding.note_time(history.since_ms(&finding.id()).or_else(of_kind));
 }
 
-/// The diagnosis of an agent that reaches no server of its own datacenter. It last heard from one
-/// at `since_ms`.
-pub fn without_servers(datacenter: &str, cause: &str, since_ms: Option<u64>) -> Diagnosis {
-    let finding = Finding {
-        since_ms,
-        ..Finding::critical(ProblemKind::NoServers, "")
+/// Returns the diagnosis of an agent that reaches no server of its own datacenter, and knows only a
+/// message about it. The agent last heard from a server at `since_ms`.
+pub fn without_servers(datacenter: &str, error: &str, since_ms: Option<u64>) -> Diagnosis {
+    let failure = Failure {
+        cause: Cause::Unknown,
+        error: error.to_owned(),
     };
-    unanswered(datacenter, finding.because(cause).into_problem(None))
+    of_cut_off_agent(datacenter, &failure, since_ms)
 }
 
-/// The diagnosis of another datacenter, none of whose servers answers.
+/// Like [`without_servers`], for an agent that has observed why its connections fail.
+pub fn of_cut_off_agent(datacenter: &str, failure: &Failure, since_ms: Option<u64>) -> Diagnosis {
+    let mut finding = Finding::critical(ProblemKind::NoServers, "")
+        .because(failure.cause.clone())
+        .with_error(&failure.error);
+    finding.note_time(since_ms);
+    unanswered(datacenter, finding)
+}
+
+/// Returns the diagnosis of another datacenter, none of whose servers answers.
 pub fn of_silent_datacenter(datacenter: &str, since_ms: Option<u64>) -> Diagnosis {
     let mut finding = Finding::critical(ProblemKind::DatacenterUnreachable, datacenter);
     datacenter.clone_into(&mut finding.subject.datacenter);
     finding.note_time(since_ms);
-    let problem = finding.because(datacenters::NO_ANSWER).into_problem(None);
-    unanswered(datacenter, problem)
+    let cause = Cause::DatacenterUnreachable {
+        datacenter: datacenter.to_owned(),
+    };
+    unanswered(datacenter, finding.because(cause))
 }
 
-fn unanswered(datacenter: &str, problem: Problem) -> Diagnosis {
+fn unanswered(datacenter: &str, finding: Finding) -> Diagnosis {
+    let problems = vec![finding.into_problem(None)];
     let unchecked = Unchecked::new(report::Area::ALL.to_vec(), UncheckedReason::NoServers, "");
-    Diagnosis::new(datacenter, vec![problem], Vec::new(), vec![unchecked])
+    Diagnosis::new(datacenter, problems, Vec::new(), vec![unchecked])
 }

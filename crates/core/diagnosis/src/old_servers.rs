@@ -10,9 +10,9 @@ use tribune_ordering::Order;
 use tribune_state::ServiceName;
 use tribune_state::catalog::{CheckRow, SERF_HEALTH};
 
-use crate::catalog::of_check;
 use crate::finding::Finding;
 use crate::report::{Area, Diagnosis, Omitted, ProblemKind, Severity, Unchecked, UncheckedReason};
+use crate::rules::of_check;
 
 /// The first pages of the failing rows. A page is absent if it could not be read.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
             .iter()
             .filter_map(|service| of_service(service, services)),
     );
-    findings.order_by(|one, other| one.order().cmp(&other.order()));
+    findings.order_by(Finding::compare_urgency);
     let unlisted = [
         (
             ProblemKind::NodeCheckFailing,
@@ -50,6 +50,7 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
             kind,
             severity: Severity::Warning,
             count: count.filter(|count| *count > 0)?,
+            is_muted: false,
         })
     });
     let problems = findings

@@ -5,17 +5,21 @@ use std::collections::BTreeSet;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::Resource;
 
+use crate::access::Viewer;
 use crate::facts::Facts;
-use crate::finding::first_names;
+use crate::memory::History;
 use crate::report::Area::{
     self, Backups, Calls, Certificates, Configuration, Copies, Datacenters, Disks, Nodes, Proxies,
     Releases, Servers, Services,
 };
-use crate::report::{Unchecked, UncheckedReason};
-use crate::viewer::Viewer;
+use crate::report::{Names, Unchecked, UncheckedReason};
 
 const CHECKED_AREAS: &[Area] = &[Services, Nodes, Proxies];
 const OPERATOR_AREAS: &[Area] = &[Servers, Disks, Backups, Certificates, Copies];
+/// The areas about which agents and balancers send reports.
+const REPORTED_AREAS: &[Area] = &[Services, Nodes];
+/// A server remembers the last reports. They are recent enough to bridge an election of this length.
+const REPORTS_AGE_MS_MAX: u64 = 10_000;
 
 /// The areas by reason and detail.
 #[derive(Default)]
@@ -30,13 +34,14 @@ impl<'a> Gaps<'a> {
     }
 }
 
-pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
+pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Unchecked> {
     let with_envoy = nodes_with_envoy(facts, viewer);
     let mut gaps = Gaps::default();
     if let Some(nodes) = &with_envoy {
         gaps.add(&[Calls], UncheckedReason::NotReported, nodes);
     }
     add_hidden(&mut gaps, viewer);
+    add_reports(&mut gaps, facts, history);
     let leader = &facts.leader;
     let of_leader = [
         (Servers, leader.servers.as_ref().err()),
@@ -72,6 +77,51 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
     gaps.0.into_iter().map(unchecked).collect()
 }
 
+/// Returns the gaps that an ordinary upgrade or election causes, and that must not page anybody.
+pub(crate) fn caveats(facts: &Facts, history: &History) -> Vec<Unchecked> {
+    match why_not_fetched(facts) {
+        Some(reason) if is_ordinary(reason, facts, history) => {
+            vec![Unchecked::new(
+                REPORTED_AREAS.to_vec(),
+                reason,
+                Unchecked::REPORTS,
+            )]
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn add_reports(gaps: &mut Gaps<'_>, facts: &Facts, history: &History) {
+    if let Some(reason) = why_not_fetched(facts)
+        && !is_ordinary(reason, facts, history)
+    {
+        gaps.add(REPORTED_AREAS, reason, Unchecked::REPORTS);
+    }
+    let mut reports = facts.outcomes.reports.iter();
+    let has_omissions = reports.any(|known| !known.is_silent && known.report.omitted > 0);
+    if facts.outcomes.is_incomplete || has_omissions {
+        gaps.add(
+            REPORTED_AREAS,
+            UncheckedReason::TooManyFailures,
+            Unchecked::REPORTS,
+        );
+    }
+}
+
+/// Without a leader, the areas of the reports are listed as unchecked anyway.
+fn why_not_fetched(facts: &Facts) -> Option<UncheckedReason> {
+    if facts.leader.absence.is_some() {
+        return None;
+    }
+    facts.outcomes.not_fetched
+}
+
+fn is_ordinary(reason: UncheckedReason, facts: &Facts, history: &History) -> bool {
+    let missed_since_ms = history.reports_missed_since_ms().unwrap_or(facts.now_ms);
+    reason == UncheckedReason::OldServers
+        || facts.now_ms.abs_diff(missed_since_ms) < REPORTS_AGE_MS_MAX
+}
+
 fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
     let filter = viewer.filter();
     let names = facts
@@ -81,7 +131,7 @@ fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
         .map(|agent| &agent.name);
     let shown = names.filter(|name| filter.shows(Resource::Node, name.as_str()));
     let shown: BTreeSet<_> = shown.cloned().collect();
-    (!shown.is_empty()).then(|| first_names(&shown).to_string())
+    (!shown.is_empty()).then(|| Names::first_of(&shown).to_string())
 }
 
 fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {

@@ -44,6 +44,7 @@ mod tests;
 pub use self::apply::boot;
 pub use self::apply::compaction::LOG_BYTES_MIN;
 pub use self::apply::lock_delays::LockDelay;
+pub use self::bootstrap::Obstacle as BootstrapObstacle;
 pub use self::config::{AutomaticEntries, ReplicaConfig};
 pub use self::consensus::NO_LEADER;
 pub use self::consensus::members::Members;

@@ -105,11 +105,13 @@ impl Shared {
     }
 
     pub fn no_leader(&self) -> Option<String> {
-        let cause = self
-            .no_leader
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        cause.as_ref().map(ToString::to_string)
+        self.no_leader_cause().map(|cause| cause.to_string())
+    }
+
+    /// Like [`Self::no_leader`], as a typed value.
+    pub fn no_leader_cause(&self) -> Option<NoLeaderCause> {
+        let cause = self.no_leader.lock();
+        cause.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Wakes every blocking query and makes it start again, this time without waiting for a change.

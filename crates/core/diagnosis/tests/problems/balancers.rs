@@ -109,7 +109,7 @@ fn front_doors_that_refuse_the_tags_of_a_service_have_one_problem() {
     let problem = world.expect(&["warning: A load balancer on 1, 2 refuses tags of web."]);
     assert_eq!(
         (&*problem.cause, &*problem.command),
-        ("closed", "tribune lb routes")
+        ("closed", "tribune lb routes -node=1")
     );
 }
 

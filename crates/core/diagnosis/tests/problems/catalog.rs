@@ -121,7 +121,7 @@ fn planned_work_is_a_warning_until_calls_fail() {
     assert_eq!((diagnosis.status, diagnosis.total), (Verdict::Critical, 3));
     assert_eq!(
         diagnosis.problems[0].command,
-        "tribune maint -disable -service=db"
+        "tribune maint -disable -node=n2 -service=db"
     );
 }
 

@@ -4,6 +4,7 @@ use tribune_diagnosis::facts::{
     CopyState, DiskFault, OtherDatacenter, Probe, ProbeOutcome, ServerHealth,
 };
 use tribune_diagnosis::report::{UncheckedReason, Verdict};
+use tribune_outcomes::Cause;
 use tribune_state::backup::{BackupCommand, Schedule};
 use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
 use tribune_state::mesh_ca::{CaRoot, ConnectCommand};
@@ -42,7 +43,7 @@ fn a_dead_server_is_not_listed_again_as_a_node_or_for_its_disk() {
     let mut world = World::new();
     world.leader.servers = Ok(servers(5, false));
     world.agents = vec![RunningAgent {
-        disk: Some(DiskFault::Stalled),
+        disk: Some(DiskFault::Full),
         ..agent("s1")
     }];
     let first = world.expect(&["warning: The server s1 is not healthy."]);
@@ -117,7 +118,7 @@ fn what_the_leader_does_not_tell_is_not_well() {
         "calls: a server runs an older release; upgrade it"
     );
 
-    world.leader = LeaderFacts::absent("2 of 3 servers do not answer".to_owned());
+    world.leader = LeaderFacts::absent(Reason::Electing.into());
     world.expect(&[
         "critical: The servers have no leader, or this one cannot reach it, so writes fail.",
     ]);
@@ -396,7 +397,7 @@ fn a_root_from_the_future_is_critical() {
     let mut world = world_with_root(3600);
     world.now_ms -= 61_000;
     let problem = world.expect(&["critical: The root of the built-in CA is not valid yet."]);
-    assert_eq!(problem.command, "tribune operator certificates -rotate");
+    assert_eq!(problem.command, "tribune operator certificates");
 }
 
 #[test]
@@ -509,13 +510,13 @@ fn a_client_agent_that_reaches_no_server_is_listed_while_there_is_a_leader() {
     world.agents = vec![
         agent("n1"),
         RunningAgent {
-            is_cut_off: true,
+            cut_off: Some(Cause::Unknown),
             ..agent("n2")
         },
     ];
     world.expect(&["critical: The node n2 is cut off, so the catalog may be wrong about it."]);
     assert_eq!(world.diagnose_with(&[(Resource::Node, "n1")]).total, 0);
-    world.leader = LeaderFacts::absent("2 of 3 servers do not answer".to_owned());
+    world.leader = LeaderFacts::absent(Reason::Electing.into());
     world.expect(&[
         "critical: The servers have no leader, or this one cannot reach it, so writes fail.",
     ]);
@@ -552,7 +553,7 @@ fn a_server_of_another_cluster_is_not_cut_off() {
 fn many_agents_that_are_cut_off_are_one_problem() {
     let mut world = World::formed();
     let cut_off = |number| RunningAgent {
-        is_cut_off: true,
+        cut_off: Some(Cause::Unknown),
         ..agent(&format!("n{number}"))
     };
     world.agents = (0..4).map(cut_off).collect();
@@ -570,7 +571,10 @@ fn many_agents_that_are_cut_off_are_one_problem() {
 #[test]
 fn a_cluster_that_has_just_got_its_leader_may_still_lack_voters_and_clients() {
     let mut world = World::formed();
-    let led = std::mem::replace(&mut world.leader, LeaderFacts::absent("none".to_owned()));
+    let led = std::mem::replace(
+        &mut world.leader,
+        LeaderFacts::absent(Reason::Electing.into()),
+    );
     assert_eq!(world.diagnose().total, 1);
     world.leader = LeaderFacts {
         servers: Ok(servers(2, true).split_off(1)),
@@ -583,7 +587,7 @@ fn a_cluster_that_has_just_got_its_leader_may_still_lack_voters_and_clients() {
     world.agents = vec![
         server,
         RunningAgent {
-            is_cut_off: true,
+            cut_off: Some(Cause::Unknown),
             ..agent("n1")
         },
     ];
@@ -593,14 +597,53 @@ fn a_cluster_that_has_just_got_its_leader_may_still_lack_voters_and_clients() {
 }
 
 #[test]
-fn a_silent_server_that_answers_gossip_may_be_behind_a_firewall() {
+fn a_silent_server_that_answers_gossip_is_described_without_a_guess() {
     let mut world = World::new();
     world.leader.servers = Ok(servers(3, false));
     assert_eq!(world.diagnose().problems[0].cause, "it does not answer");
     world.agents = vec![agent("s1")];
-    assert!(
-        world.diagnose().problems[0]
-            .cause
-            .ends_with("check TLS and the firewall")
-    );
+    let problem = world.diagnose().problems.remove(0);
+    assert_eq!(problem.reason, Reason::ServerPortSilent);
+    assert!(!format!("{problem:?}").contains("firewall"), "{problem:?}");
+}
+
+#[test]
+fn a_stalled_disk_explains_a_silent_server_until_gossip_loses_it() {
+    let mut world = World::new();
+    world.leader.servers = Ok(servers(3, false));
+    world.agents = vec![RunningAgent {
+        disk: Some(DiskFault::Stalled),
+        ..agent("s1")
+    }];
+    let problem = world.expect(&["critical: The disk of the server s1 needs attention."]);
+    assert_eq!(problem.reason, Reason::Observed(Cause::DiskStalled));
+    world.set_node("s1", "serfHealth", "critical");
+    world.expect(&["critical: The server s1 is not healthy."]);
+}
+
+#[test]
+fn a_cut_off_agent_that_names_its_cause_gets_the_remedy_for_it() {
+    let mut world = World::formed();
+    let previous = "old-name".to_owned();
+    world.agents = vec![RunningAgent {
+        cut_off: Some(Cause::NodeRenamed { previous }),
+        ..agent("n1")
+    }];
+    let problem = world.diagnose().problems.remove(0);
+    assert_eq!(problem.id, "node-cut-off/n1");
+    assert!(problem.next_step.contains("readmit"), "{problem:?}");
+    assert!(problem.next_step.contains("old-name"), "{problem:?}");
+}
+
+#[test]
+fn one_voter_that_has_dropped_its_failed_peers_is_too_few() {
+    let mut world = World::formed();
+    world.leader.servers = Ok(servers(2, true).split_off(1));
+    world.failed_servers = ["s1".to_owned(), "s3".to_owned()].into();
+    let problem = world.expect(&["warning: The datacenter has too few servers."]);
+    assert!(problem.cause.contains("s1, s3 failed"), "{problem:?}");
+
+    // The failed servers have been replaced.
+    world.leader.servers = Ok(servers(6, true).split_off(3));
+    world.expect(&[]);
 }

@@ -46,12 +46,12 @@ fn after_the_way_back_only_the_own_servers_are_listed_to_be_stopped() {
 }
 
 #[test]
-fn a_lost_node_has_a_command_only_while_the_catalog_can_change() {
-    for (mode, could_elect, command) in [
-        (Mode::Serving, false, "tribune force-leave n1"),
-        (Mode::Serving, true, ""),
-        (Mode::Standby, false, ""),
-        (Mode::Withdrawn, false, ""),
+fn a_lost_node_is_to_be_restarted_only_once_the_catalog_can_change() {
+    for (mode, could_elect, is_frozen) in [
+        (Mode::Serving, false, false),
+        (Mode::Serving, true, true),
+        (Mode::Standby, false, true),
+        (Mode::Withdrawn, false, true),
     ] {
         let mut world = World::formed();
         world.set_node("n1", "serfHealth", "critical");
@@ -60,13 +60,9 @@ fn a_lost_node_has_a_command_only_while_the_catalog_can_change() {
         let lost = world.diagnose().problems.pop().unwrap();
         assert_eq!(
             (lost.id.as_str(), lost.command.as_str()),
-            ("node-lost/n1", command)
+            ("node-lost/n1", "tribune members")
         );
-        assert_eq!(
-            lost.next_step.contains("standby"),
-            command.is_empty(),
-            "{lost:?}"
-        );
+        assert_eq!(lost.next_step.contains("standby"), is_frozen, "{lost:?}");
     }
 }
 
@@ -84,14 +80,16 @@ fn a_standby_is_critical_once_no_cluster_serves() {
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
     assert!(
         problem
-            .cause
-            .ends_with("`tribune operator mode -set=serving`"),
-        "{}",
-        problem.cause
+            .next_step
+            .ends_with("`tribune operator mode -set=serving`."),
+        "{problem:?}"
     );
     world.consul.has_failed_servers = true;
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
-    assert!(problem.cause.ends_with("start them"), "{}", problem.cause);
+    assert!(
+        problem.next_step.ends_with("start Consul's servers."),
+        "{problem:?}"
+    );
 }
 
 #[test]

@@ -8,16 +8,21 @@ mod clocks;
 mod cluster;
 mod consul_agents;
 mod denials;
+mod muting;
+mod order;
+mod outcomes;
+mod quiet;
 mod roots;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_diagnosis::facts::{
     ConsulFacts, Decision, DeniedCalls, Facts, FailingCalls, FederationFacts, LeaderFacts,
-    RunningAgent, TroubledCalls,
+    MuteRule, OutcomeFacts, RunningAgent, TroubledCalls,
 };
-use tribune_diagnosis::report::{Diagnosis, Problem};
+use tribune_diagnosis::report::{Diagnosis, Problem, Reason};
 use tribune_diagnosis::{
     Audience, Handover, History, Terms, Viewer, diagnose, failed_rollouts, notable_checks,
 };
@@ -41,6 +46,9 @@ struct World {
     agents: Vec<RunningAgent>,
     federation: FederationFacts,
     consul: ConsulFacts,
+    failed_servers: BTreeSet<String>,
+    outcomes: OutcomeFacts,
+    mutes: Vec<MuteRule>,
     history: History,
     term: u64,
     handover: Handover,
@@ -66,6 +74,9 @@ impl World {
             agents: Vec::new(),
             federation: FederationFacts::default(),
             consul: ConsulFacts::default(),
+            failed_servers: BTreeSet::new(),
+            outcomes: OutcomeFacts::default(),
+            mutes: Vec::new(),
             history: History::default(),
             term: 1,
             handover: Handover::default(),
@@ -185,10 +196,13 @@ impl World {
             agents: self.agents.clone(),
             federation: self.federation.clone(),
             consul: self.consul.clone(),
-            outcomes: Default::default(),
+            failed_servers: self.failed_servers.clone(),
+            outcomes: self.outcomes.clone(),
+            mutes: self.mutes.clone(),
         };
         self.history.observe(&facts);
         let diagnosis = diagnose(&facts, &self.history, viewer);
+        order::assert_independent_of_order(&diagnosis, &facts, &self.history, viewer);
         let json = serde_json::to_string(&diagnosis).unwrap();
         assert_eq!(Diagnosis::from_json(json.as_bytes()).unwrap(), diagnosis);
         for problem in &diagnosis.problems {

@@ -27,7 +27,7 @@ fn a_root_that_is_kept_for_a_silent_datacenter_is_reported_to_operators() {
     // The WAN pool forgets the datacenter after three days.
     world.federation.others.clear();
     let problem = world.expect(&[KEPT]);
-    assert_eq!(problem.command, "tribune operator remove-datacenter west");
+    assert_eq!(problem.command, "tribune operator datacenters");
     assert!(
         world
             .diagnose_with(&[(Resource::Service, "")])

@@ -46,6 +46,11 @@ impl StatusChanges {
         self.changed_s[0].max(self.created_s)
     }
 
+    /// True if the check is known to have had the same status since it was created.
+    pub fn has_first_status(self) -> bool {
+        self.created_s > 0 && self.changed_s[0] == 0
+    }
+
     pub fn is_flapping(self, now_s: u32) -> bool {
         let period_start_s = now_s.saturating_sub(FLAPPING_PERIOD_S);
         self.changed_s

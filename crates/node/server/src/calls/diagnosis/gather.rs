@@ -23,6 +23,7 @@ use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
 use tribune_gossip::{Member, Members};
 use tribune_mesh_model::intention::Verdict;
 use tribune_ordering::CollectOrdered as _;
+use tribune_outcomes::Cause;
 use tribune_replica::agents::{
     CERTIFICATE_END, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT,
     UNCERTIFIED_AGENT, server_address,
@@ -37,7 +38,7 @@ use tribune_state::mesh_traffic::PairSelection;
 use super::ask::ask;
 use super::reports::{self, Fetched};
 use super::state::{NotableChecks, lock};
-use super::{calls as service_calls, probes};
+use super::{calls as service_calls, no_leader, probes};
 use crate::calls::mode;
 use crate::{Server, federation_driver, mesh};
 
@@ -70,8 +71,7 @@ async fn current_leader_facts(server: &Server) -> LeaderFacts {
             return facts;
         }
     }
-    let cause = server.shared.no_leader();
-    LeaderFacts::absent(cause.unwrap_or_else(|| "an election is under way".to_owned()))
+    LeaderFacts::absent(no_leader::absence(server.shared.no_leader_cause()))
 }
 
 async fn ask_leader(server: &Server) -> LeaderFacts {
@@ -170,7 +170,9 @@ pub(super) fn facts(
         decisions: decisions.unwrap_or_default(),
         leader,
         outcomes,
+        mutes: Vec::new(),
         agents: agents(server, &view),
+        failed_servers: failed_servers(server, &view),
         federation: federation(server),
         consul: ConsulFacts {
             awaits_data: awaits_data(&view),
@@ -195,6 +197,22 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         .collect()
 }
 
+/// Returns the names of this cluster's servers that gossip has lost.
+fn failed_servers(server: &Server, view: &View) -> BTreeSet<String> {
+    let Some(pool) = &server.profile.calls.lan else {
+        return BTreeSet::new();
+    };
+    let own_cluster = view.system().cluster_id;
+    let members = pool.members_in(&server.profile.datacenter);
+    members
+        .iter()
+        .filter(|member| member.status == tribune_gossip::MemberStatus::Failed)
+        .filter(|member| server_address(member).is_some() && !is_consul(member))
+        .filter(|member| !is_of_other_cluster(member, own_cluster))
+        .map(|member| member.name.to_string())
+        .collect_set()
+}
+
 /// Describes this server from its own data, for a cluster that runs without gossip.
 fn own_agent(server: &Server, view: &View) -> RunningAgent {
     let name = view
@@ -213,10 +231,6 @@ fn own_agent(server: &Server, view: &View) -> RunningAgent {
 fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
     let has_tag = |tag: &str| member.tags.get(tag).is_some();
     let low_space_fault = has_tag(LOW_SPACE).then_some(DiskFault::Full);
-    let is_of_other_cluster = !own_cluster.is_nil()
-        && ClusterTag::of(member)
-            .cluster()
-            .is_some_and(|cluster| cluster.id != own_cluster);
     RunningAgent {
         name: member.name.to_string(),
         build: member.tags.get("build").unwrap_or_default().to_owned(),
@@ -224,19 +238,32 @@ fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
         certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
         has_envoy: has_tag(ENVOY),
         has_refused_token: has_tag(REFUSED_TOKEN),
-        is_cut_off: has_tag(CUT_OFF),
+        cut_off: member.tags.get(CUT_OFF).map(cause_in_tag),
         clock_offset_s: member
             .tags
             .get(CLOCK_OFFSET)
             .and_then(|tag| tag.parse().ok())
             .unwrap_or(0),
         is_server: server_address(member).is_some(),
-        is_of_other_cluster,
+        is_of_other_cluster: is_of_other_cluster(member, own_cluster),
         expected_servers: member
             .tags
             .get("expect")
             .and_then(|number| number.parse().ok()),
     }
+}
+
+fn is_of_other_cluster(member: &Member, own_cluster: uuid::Uuid) -> bool {
+    let tag = ClusterTag::of(member);
+    !own_cluster.is_nil()
+        && tag
+            .cluster()
+            .is_some_and(|cluster| cluster.id != own_cluster)
+}
+
+/// Reads why an agent is cut off. An older agent sets the tag to "1", which names no cause.
+fn cause_in_tag(value: &str) -> Cause {
+    serde_json::from_str(value).unwrap_or(Cause::Unknown)
 }
 
 /// Collects the facts for diagnosing a migration from or to Consul: which of Consul's servers and
@@ -319,5 +346,16 @@ fn federation(server: &Server) -> FederationFacts {
         is_primary_disputed: federation_driver::status::is_primary_disputed(server),
         copies: federation_driver::status::states(server),
         awaited_by_ca: mesh::upkeep::awaited_datacenters(server),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tag_of_a_cut_off_agent_is_read_in_its_old_and_new_forms() {
+        assert_eq!(cause_in_tag("1"), Cause::Unknown);
+        assert_eq!(cause_in_tag(r#"{"Code":"tls-failed"}"#), Cause::TlsFailed);
     }
 }

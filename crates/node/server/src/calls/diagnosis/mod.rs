@@ -9,6 +9,7 @@
 mod ask;
 mod calls;
 mod gather;
+mod no_leader;
 mod probes;
 mod reports;
 pub(super) mod state;

@@ -13,7 +13,7 @@ use self::descriptions::GROUPS;
 use super::read;
 
 const SOURCE: &str = "crates/tools/xtask/src/tests/reference/problems";
-const KINDS_FILE: &str = "crates/core/diagnosis/src/report.rs";
+const KINDS_FILE: &str = "crates/core/diagnosis/src/report/kind.rs";
 
 /// One section of the page.
 struct Group {

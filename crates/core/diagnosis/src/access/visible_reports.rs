@@ -1,0 +1,46 @@
+//! Decides which parts of the reports of outcomes a viewer may see.
+
+use std::sync::Arc;
+
+use tribune_outcomes::{Activity, KnownReport, Part, Report};
+use tribune_state::acl::Resource;
+
+use super::viewer::{CallEnds, Viewer};
+
+/// Returns the reports of the nodes that `viewer` may read. An activity of a service also needs
+/// read access to that service, and calls in the mesh need the same as their statistics. All other
+/// activities need `operator:read`, because their errors name paths and addresses of the machine.
+pub fn visible_reports(reports: &[KnownReport], viewer: Viewer<'_>) -> Vec<KnownReport> {
+    let filter = viewer.filter();
+    let is_visible = |activity: &Activity| {
+        if activity.service.is_empty() {
+            viewer.is_operator()
+        } else if activity.part == Part::MeshCalls {
+            viewer.reads_calls(CallEnds {
+                source: &activity.name,
+                destination: &activity.service,
+            })
+        } else {
+            !viewer.audience.blocks_catalog && filter.shows(Resource::Service, &activity.service)
+        }
+    };
+    let mut visible = Vec::new();
+    for known in reports {
+        if !filter.shows(Resource::Node, &known.report.reporter.node) {
+            continue;
+        }
+        let mut report = Report::clone(&known.report);
+        report.activities.retain(|row| is_visible(&row.activity));
+        if !viewer.is_operator() {
+            report.balancers.clear();
+            report.omitted = 0;
+        }
+        if !report.activities.is_empty() || !report.balancers.is_empty() {
+            visible.push(KnownReport {
+                report: Arc::new(report),
+                ..known.clone()
+            });
+        }
+    }
+    visible
+}

@@ -1,0 +1,247 @@
+//! Turns the findings of all rules into problems, so that one cause is one problem.
+//!
+//! Each finding has at most one *parent*: the finding that supersedes it, or else one that breaks
+//! something that it depends on. A finding without a parent is a *root*, and takes in everything
+//! below it. Roots with the same id are then merged.
+//!
+//! Invariant: the result depends only on the content of the findings, not on their order. This file
+//! knows no particular rule.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeSet;
+
+use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
+
+use crate::finding::{Dependency, Effects, Escalation, Finding};
+use crate::memory::History;
+use crate::report::{ProblemKind, Reason, Severity};
+
+/// A longer chain of causes, which only failing calls can form, becomes more than one problem.
+const CHAIN_LENGTH_MAX: usize = 16;
+/// If so many nodes have the same failure, it is one problem.
+const WIDESPREAD_NODES_MIN: usize = 3;
+
+/// Returns the problems, with the worst first.
+pub(crate) fn fold(mut findings: Vec<Finding>, history: &History) -> Vec<Finding> {
+    findings.order_by(compare_content);
+    let mut roots = fold_effects(findings);
+    roots.retain(|root| !root.is_tentative && !is_aftermath(root, history));
+    group_widespread(&mut roots);
+    let mut problems = merge_equal_ids(roots);
+    problems.order_by(Finding::compare_urgency);
+    problems
+}
+
+/// Sorts by id. Among findings with one id, the one that describes the problem best comes first.
+fn compare_content(one: &Finding, other: &Finding) -> Ordering {
+    let by_id = (one.kind, &one.key).cmp(&(other.kind, &other.key));
+    let rank = |finding: &Finding| {
+        let failures = Reverse(finding.counts.failures);
+        (vagueness(finding), finding.severity, failures, finding.part)
+    };
+    by_id
+        .then_with(|| rank(one).cmp(&rank(other)))
+        .then_with(|| one.subject.node.cmp(&other.subject.node))
+        .then_with(|| one.subject.activity.cmp(&other.subject.activity))
+        .then_with(|| one.subject.check.cmp(&other.subject.check))
+}
+
+/// What a part has observed is more precise than what the diagnosis infers.
+fn vagueness(finding: &Finding) -> u8 {
+    match &finding.reason {
+        reason if *reason == Reason::UNKNOWN => 2,
+        Reason::Observed(_) => 0,
+        _ => 1,
+    }
+}
+
+/// The link from a finding to its parent, which is given by its position in the list.
+#[derive(Clone, Copy)]
+enum Parent {
+    Supersedes(usize),
+    Causes(usize),
+}
+
+/// Where a finding belongs.
+struct Placement {
+    root: usize,
+    /// The number of links between the finding and its root.
+    depth: usize,
+    is_superseded: bool,
+}
+
+/// Returns the roots, each with everything that follows from it.
+fn fold_effects(findings: Vec<Finding>) -> Vec<Finding> {
+    let parents = parents(&findings);
+    let mut roots = SortedMap::new();
+    let mut effects = Vec::new();
+    for (position, finding) in findings.into_iter().enumerate() {
+        let placement = place(position, &parents);
+        if placement.root == position {
+            roots.insert(position, finding);
+        } else {
+            effects.push((placement, finding));
+        }
+    }
+    // The first effect describes the failing calls, so begin with the nearest and largest.
+    effects.order_by_key(|(placement, effect)| (placement.depth, Reverse(effect.counts.failures)));
+    let mut too_far = Vec::new();
+    for (placement, effect) in effects {
+        match roots.get_mut(&placement.root) {
+            Some(root) if placement.is_superseded => inherit(root, effect),
+            Some(root) => add_effect(root, effect),
+            None => too_far.push(effect),
+        }
+    }
+    roots.into_values().chain(too_far).collect()
+}
+
+fn parents(findings: &[Finding]) -> Vec<Option<Parent>> {
+    let mut superseding = SortedMap::<(ProblemKind, &str), usize>::new();
+    for (position, finding) in findings.iter().enumerate() {
+        for (kind, key) in &finding.supersedes {
+            superseding.entry((*kind, key)).or_insert(position);
+        }
+    }
+
+    // If several findings break the same thing, a service's own problem is a likelier cause than
+    // that of one of its nodes, and a worse problem is likelier than a milder one.
+    let mut candidates: Vec<(usize, &Finding)> = findings.iter().enumerate().collect();
+    candidates.order_by_key(|(_, finding)| {
+        let is_of_node = finding.subject.service.is_empty();
+        (finding.is_tentative, is_of_node, finding.severity)
+    });
+    let mut breaking = SortedMap::<&Dependency, usize>::new();
+    for (position, finding) in candidates {
+        for dependency in &finding.breaks {
+            breaking.entry(dependency).or_insert(position);
+        }
+    }
+
+    let mut parents = Vec::new();
+    for (position, finding) in findings.iter().enumerate() {
+        let superseder = superseding.get(&(finding.kind, finding.key.as_str()));
+        let cause = finding
+            .depends_on
+            .iter()
+            .filter_map(|dependency| breaking.get(&dependency).copied())
+            .find(|cause| *cause != position);
+        let superseder = superseder.copied().map(Parent::Supersedes);
+        parents.push(superseder.or(cause.map(Parent::Causes)));
+    }
+    parents
+}
+
+/// Follows the parents of a finding. If they form a circle, its first member is the root.
+fn place(position: usize, parents: &[Option<Parent>]) -> Placement {
+    let parent_of = |child: usize| parents.get(child).copied().flatten();
+    let mut chain = vec![position];
+    let mut root = position;
+    while let Some(Parent::Supersedes(parent) | Parent::Causes(parent)) = parent_of(root) {
+        if let Some(start) = chain.iter().position(|earlier| *earlier == parent) {
+            root = chain.iter().skip(start).copied().min().unwrap_or(parent);
+            break;
+        }
+        if chain.len() > CHAIN_LENGTH_MAX {
+            break;
+        }
+        chain.push(parent);
+        root = parent;
+    }
+    Placement {
+        root,
+        depth: chain.iter().take_while(|link| **link != root).count(),
+        is_superseded: matches!(parent_of(position), Some(Parent::Supersedes(_))),
+    }
+}
+
+/// Gives `root` what a less precise finding knows about the same trouble.
+fn inherit(root: &mut Finding, superseded: Finding) {
+    if !superseded.effects.unavailable.is_empty() {
+        root.severity = Severity::Critical;
+    }
+    root.note_time(superseded.since_ms);
+    root.effects.add(superseded.effects);
+}
+
+fn add_effect(root: &mut Finding, effect: Finding) {
+    match effect.escalation {
+        Escalation::Always => {
+            root.severity = Severity::Critical;
+            root.is_tentative = false;
+        }
+        Escalation::UnlessPlanned if root.reason != Reason::PlannedWork => {
+            root.severity = Severity::Critical;
+        }
+        Escalation::UnlessPlanned | Escalation::Never => {}
+    }
+    let mut added = effect.as_effect;
+    added.affected.remove(&root.subject.service);
+    if effect.kind == root.kind {
+        // The root's reason already says how such calls fail.
+        added.calls = None;
+    }
+    root.effects.add(added);
+}
+
+/// True if the finding has not been confirmed since something that it depends on was repaired.
+fn is_aftermath(finding: &Finding, history: &History) -> bool {
+    let Some(confirmed_at_ms) = finding.confirmed_at_ms else {
+        return false;
+    };
+    let mut dependencies = finding.depends_on.iter();
+    dependencies.any(|dependency| history.was_repaired_since(dependency, confirmed_at_ms))
+}
+
+/// Gives one key to findings that many nodes have in common.
+fn group_widespread(findings: &mut [Finding]) {
+    let mut nodes = SortedMap::<(ProblemKind, String), BTreeSet<String>>::new();
+    for finding in findings.iter() {
+        if let Some(key) = &finding.widespread_key {
+            let group = nodes.entry((finding.kind, key.clone())).or_default();
+            group.insert(finding.subject.node.clone());
+        }
+    }
+    for finding in findings {
+        let Some(key) = finding.widespread_key.take() else {
+            continue;
+        };
+        let group = nodes.get(&(finding.kind, key.clone()));
+        if group.is_some_and(|group| group.len() >= WIDESPREAD_NODES_MIN) {
+            finding.key = key;
+        }
+    }
+}
+
+fn merge_equal_ids(mut findings: Vec<Finding>) -> Vec<Finding> {
+    findings.order_by(compare_content);
+    let mut merged = Vec::<Finding>::new();
+    for finding in findings {
+        match merged.last_mut() {
+            Some(first) if first.kind == finding.kind && first.key == finding.key => {
+                merge(first, finding);
+            }
+            _ => merged.push(finding),
+        }
+    }
+    merged
+}
+
+fn merge(first: &mut Finding, other: Finding) {
+    first.severity = first.severity.min(other.severity);
+    first.note_time(other.since_ms);
+    first.count = first.count.max(other.count);
+    first.total = first.total.max(other.total);
+    first.nodes.extend(other.nodes);
+    first.effects.add(other.effects);
+    if first.part == other.part {
+        first.counts = first.counts.plus(other.counts);
+    } else {
+        // Requests of different parts cannot be added up, so list them separately.
+        first.effects.add(Effects {
+            requests: other.as_effect.requests,
+            ..Effects::default()
+        });
+    }
+}

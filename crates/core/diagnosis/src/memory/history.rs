@@ -1,0 +1,126 @@
+//! What a server remembers of earlier facts: since when each problem exists, and which causes have
+//! just ended. Their effects last a moment longer, and are not new problems.
+
+use tribune_sorted::{SortedMap, SortedSet};
+use tribune_state::ServiceName;
+
+use super::known_services::KnownServices;
+use crate::access::Viewer;
+use crate::facts::Facts;
+use crate::finding::{Dependency, Finding};
+use crate::fold::fold;
+use crate::rules::{self, RULES};
+
+/// How long a repair is remembered. Requests count as failing for up to a minute after the last one
+/// has failed.
+const REPAIR_MS_MAX: u64 = 90_000;
+/// After a leader appears, it adds the other voters, and client agents connect and say so by
+/// gossip. That takes longer in a larger pool.
+const FORMING_MS_MIN: u64 = 6000;
+const FORMING_MS_PER_AGENT: u64 = 10;
+const FORMING_MS_MAX: u64 = 60_000;
+
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// When each problem began, by its id.
+    since_ms: SortedMap<String, u64>,
+    /// When each unhealthy server became so, by its name.
+    unhealthy_since_ms: SortedMap<String, u64>,
+    /// Since when there has been a leader without a gap, as far as this server has seen.
+    led_since_ms: Option<u64>,
+    /// Since when the reports of outcomes could not be fetched.
+    reports_missed_since_ms: Option<u64>,
+    broken: SortedSet<Dependency>,
+    repaired_at_ms: SortedMap<Dependency, u64>,
+    services: KnownServices,
+}
+
+impl History {
+    /// Takes in the next facts. Times from a clock that was ahead are moved to the present.
+    pub fn observe(&mut self, facts: &Facts) {
+        let now_ms = facts.now_ms;
+        let has_leader = facts.leader.absence.is_none();
+        if has_leader && self.led_since_ms.is_none() {
+            // This also covers a server that has just started, and has not seen the leader missing.
+            self.repaired_at_ms.insert(Dependency::Leader, now_ms);
+        }
+        self.led_since_ms = has_leader.then(|| self.led_since_ms.unwrap_or(now_ms));
+        let lacks_reports = facts.outcomes.not_fetched.is_some();
+        self.reports_missed_since_ms =
+            lacks_reports.then(|| self.reports_missed_since_ms.unwrap_or(now_ms));
+        self.observe_servers(facts);
+        self.services.observe(&facts.view, now_ms);
+
+        let findings = rules::apply(RULES, facts, self, Viewer::unlimited());
+        self.observe_repairs(&findings, now_ms);
+        let problems = fold(findings, self);
+        self.observe_problems(&problems, now_ms);
+    }
+
+    fn observe_servers(&mut self, facts: &Facts) {
+        let now_ms = facts.now_ms;
+        let servers = facts.leader.servers.iter().flatten();
+        let unhealthy = servers.filter(|server| !server.is_healthy).map(|server| {
+            let since_ms = self.unhealthy_since_ms(&server.name).unwrap_or(now_ms);
+            (server.name.clone(), since_ms.min(now_ms))
+        });
+        self.unhealthy_since_ms = unhealthy.collect();
+    }
+
+    fn observe_repairs(&mut self, findings: &[Finding], now_ms: u64) {
+        let broken = findings.iter().flat_map(|finding| &finding.breaks);
+        let broken: SortedSet<Dependency> = broken.cloned().collect();
+        self.repaired_at_ms.retain(|dependency, at_ms| {
+            now_ms.abs_diff(*at_ms) < REPAIR_MS_MAX
+                && *at_ms <= now_ms
+                && !broken.contains(dependency)
+        });
+        for dependency in self.broken.iter() {
+            if !broken.contains(dependency) {
+                self.repaired_at_ms.insert(dependency.clone(), now_ms);
+            }
+        }
+        self.broken = broken;
+    }
+
+    fn observe_problems(&mut self, problems: &[Finding], now_ms: u64) {
+        let since = problems.iter().map(|problem| {
+            let id = problem.id();
+            let since_ms = self.since_ms(&id).or(problem.since_ms).unwrap_or(now_ms);
+            (id, since_ms.min(now_ms))
+        });
+        self.since_ms = since.collect();
+    }
+
+    pub(crate) fn since_ms(&self, id: &str) -> Option<u64> {
+        self.since_ms.get(id).copied()
+    }
+
+    /// True without a leader, and for a short time after one has appeared.
+    pub(crate) fn is_forming(&self, facts: &Facts) -> bool {
+        let agents = u64::try_from(facts.agents.len()).unwrap_or(u64::MAX);
+        let more_ms = FORMING_MS_PER_AGENT.saturating_mul(agents);
+        let forming_ms = FORMING_MS_MAX.min(FORMING_MS_MIN.saturating_add(more_ms));
+        self.led_since_ms
+            .is_none_or(|since_ms| facts.now_ms.abs_diff(since_ms) < forming_ms)
+    }
+
+    pub(crate) fn unhealthy_since_ms(&self, server: &str) -> Option<u64> {
+        self.unhealthy_since_ms.get(server).copied()
+    }
+
+    pub(crate) fn reports_missed_since_ms(&self) -> Option<u64> {
+        self.reports_missed_since_ms
+    }
+
+    /// True if `dependency` was broken a moment ago, and was not repaired before `time_ms`.
+    pub(crate) fn was_repaired_since(&self, dependency: &Dependency, time_ms: u64) -> bool {
+        let repaired_at_ms = self.repaired_at_ms.get(dependency);
+        repaired_at_ms.is_some_and(|at_ms| *at_ms >= time_ms)
+    }
+
+    /// True if this server has seen the service leave the catalog.
+    pub(crate) fn was_removed(&self, service: &ServiceName) -> bool {
+        self.services.was_removed(&service.folded())
+    }
+}

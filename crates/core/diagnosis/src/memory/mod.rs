@@ -1,0 +1,8 @@
+//! What a server remembers from one diagnosis to the next.
+
+mod handover;
+mod history;
+mod known_services;
+
+pub use self::handover::{Handover, Terms};
+pub use self::history::History;

@@ -1,0 +1,270 @@
+//! Why a problem exists, as a typed value. Programs and translations read its `Code`, and never
+//! match the English sentence that is derived from it.
+
+use serde::{Deserialize, Serialize};
+use tribune_api::time::GoTime;
+use tribune_outcomes::Cause;
+use tribune_state::mesh_traffic::FailureCause;
+
+use super::Names;
+
+/// A reason states only what is known. Its codes differ from those of [`Cause`], and a code of a
+/// later version is read as [`Cause::Unknown`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(
+    tag = "Code",
+    rename_all = "kebab-case",
+    rename_all_fields = "PascalCase"
+)]
+pub enum Reason {
+    // Why the server that was asked knows no leader.
+    LeaderSilent,
+    Electing,
+    VotersMissing(Box<MissingVoters>),
+    /// The cluster does not accept this server. The problem's error says why.
+    ServerRefused,
+    /// This server has no data, and no other agent has answered it yet.
+    NobodyJoined,
+    /// This server has no data, and the leader of `server` has not added it yet.
+    AwaitingAdmission {
+        server: String,
+    },
+    DataWithoutMajority {
+        server: String,
+    },
+    DataOnSilentServer {
+        server: String,
+    },
+    /// This server has no data, and cannot ask `server` whether that has any.
+    PeerPortSilent {
+        server: String,
+    },
+    NoBootstrapExpect,
+    BootstrapExpectDiffers {
+        own: usize,
+        others: Vec<NamedCount>,
+    },
+    TooFewFound {
+        expected: usize,
+        found: Names,
+    },
+
+    // Servers.
+    ServerSilent,
+    /// The server answers gossip, but not at its server port.
+    ServerPortSilent,
+    /// The server answers at its server port, but not gossip.
+    GossipSilent,
+    ServerSlow,
+    ServerBehind {
+        entries: u64,
+    },
+    /// The disk is read-only, or the data directory was removed.
+    DiskUnwritable,
+    TwoVoters,
+    FewerVoters {
+        expected: usize,
+        voters: usize,
+    },
+    /// One voter is left, because these servers have failed and are no longer members.
+    ServersDropped {
+        servers: Names,
+    },
+
+    // Nodes.
+    AgentSilent {
+        /// True while the cluster applies no write, so that the node cannot return or be removed.
+        is_catalog_frozen: bool,
+    },
+    /// The agent answers gossip but reaches no server, and does not say why.
+    GossipOnly,
+    /// The servers refuse one of the agent's tokens, and the agent does not say which.
+    TokenRefused,
+    ReleasesDiffer {
+        releases: Vec<Release>,
+    },
+
+    // Checks. The problem names the check, and has its output.
+    CheckFailing,
+    /// The check has been critical since it was registered, and has no output.
+    CheckWithoutResult,
+    CheckFlapping,
+    /// An operator has started maintenance or a drain.
+    PlannedWork,
+    /// An older agent has described a proxy's trouble in the output of its check.
+    ProxyNote,
+
+    // Requests.
+    NotInCatalog,
+    /// A part finds no instance, although so many instances pass all their checks.
+    InstancesNotFound {
+        passing: usize,
+    },
+    ReporterSilent,
+    /// The counts cover the last minute. `attempts` is 0 if only another datacenter knows it.
+    CallsFail {
+        failure: CallFailure,
+        caller: String,
+        failures: u64,
+        attempts: u64,
+    },
+    CallsDenied {
+        by: DeniedBy,
+        caller: String,
+        denied: u64,
+    },
+
+    // Load balancers and application configuration. The problem's error has the details.
+    BalancerError,
+    TagsRefused,
+    CertificateError,
+    KeysRefused,
+    RolloutStopped,
+
+    // Other datacenters.
+    RemoteNoLeader,
+    NameShared,
+    PrimaryDisputed,
+    CopyError,
+    CopyBehind,
+    RowsDiffer {
+        /// The number of differing rows in each copy.
+        copies: Vec<NamedCount>,
+        /// True if the other datacenter, which copies from this one, has found the differences.
+        is_detected_there: bool,
+    },
+
+    // Certificates and backups.
+    NotRenewed,
+    RootNotReplaced,
+    RootFromFuture {
+        valid_from: GoTime,
+    },
+    RootMayBeInUse,
+    BackupError,
+    BackupOverdue {
+        last_start: GoTime,
+    },
+
+    // A migration from Consul. Only an operator gets the names of servers.
+    /// This cluster is in standby while Consul's servers do the work.
+    ConsulServes {
+        servers: Names,
+        is_withdrawn: bool,
+        /// True if Consul has taken the data back, so that this cluster is no longer needed.
+        may_stop: bool,
+    },
+    Paused,
+    NoData,
+    ConsulMayBeNewer,
+    WithdrawnWithData,
+    /// Consul's servers run although this cluster is not in standby.
+    ConsulCompetes {
+        servers: Names,
+        could_elect: bool,
+    },
+    /// Consul's agents use another Tribune cluster, or would do so after a migration.
+    OtherCluster {
+        other: Names,
+        own: Names,
+        is_after_move: bool,
+    },
+    NotServing {
+        servers: Names,
+    },
+    NotToldToServe,
+    Streaming,
+    CertificateRefused,
+
+    /// What the failing part has observed itself.
+    #[serde(untagged)]
+    Observed(Cause),
+}
+
+impl Reason {
+    pub const UNKNOWN: Reason = Reason::Observed(Cause::Unknown);
+}
+
+impl Default for Reason {
+    fn default() -> Reason {
+        Reason::UNKNOWN
+    }
+}
+
+impl From<Cause> for Reason {
+    fn from(cause: Cause) -> Reason {
+        Reason::Observed(cause)
+    }
+}
+
+/// The voters that are unavailable while too few remain for a majority.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MissingVoters {
+    /// The server that was asked.
+    pub server: String,
+    /// The number of all voters.
+    pub voters: usize,
+    pub silent: Names,
+    /// The silent voters that gossip still finds alive.
+    pub gossiping: Names,
+    /// The voters that run, but cannot write to their disks.
+    pub unwritable: Names,
+    /// The voters that run, but have lost their data.
+    pub empty: Names,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NamedCount {
+    pub name: String,
+    pub count: usize,
+}
+
+/// A release, and the agents that run it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Release {
+    pub release: String,
+    pub nodes: Names,
+}
+
+/// How calls in the mesh fail. This is the public form of [`FailureCause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CallFailure {
+    NoInstance,
+    AtLimit,
+    Unreachable,
+    Timeout,
+    Broken,
+    ApplicationDown,
+    ErrorResponses,
+    /// A failure that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+impl From<FailureCause> for CallFailure {
+    fn from(cause: FailureCause) -> CallFailure {
+        match cause {
+            FailureCause::NoInstance => CallFailure::NoInstance,
+            FailureCause::AtLimit => CallFailure::AtLimit,
+            FailureCause::Unreachable => CallFailure::Unreachable,
+            FailureCause::Timeout => CallFailure::Timeout,
+            FailureCause::Broken => CallFailure::Broken,
+            FailureCause::ApplicationDown => CallFailure::ApplicationDown,
+            FailureCause::ErrorResponses => CallFailure::ErrorResponses,
+        }
+    }
+}
+
+/// What denies calls in the mesh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DeniedBy {
+    Intention,
+    /// No intention applies, and the default is to deny.
+    Default,
+    HttpRules,
+}

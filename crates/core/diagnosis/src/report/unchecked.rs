@@ -1,0 +1,99 @@
+//! The parts of a datacenter that a diagnosis could not check.
+
+use serde::{Deserialize, Serialize};
+use tribune_api::json::is_default;
+
+use crate::wording;
+
+/// What was not checked, or only in part, for one reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Unchecked {
+    pub areas: Vec<Area>,
+    pub reason: UncheckedReason,
+    /// The permission that is missing, the datacenter that was not asked, the nodes with an Envoy,
+    /// or [`Unchecked::REPORTS`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub detail: String,
+    /// All of that in one sentence.
+    pub summary: String,
+}
+
+impl Unchecked {
+    /// The detail of a gap in the reports of agents and balancers.
+    pub const REPORTS: &str = "reports";
+
+    pub(crate) fn new(areas: Vec<Area>, reason: UncheckedReason, detail: &str) -> Unchecked {
+        let summary = wording::gap(&areas, reason, detail);
+        Unchecked {
+            areas,
+            reason,
+            detail: detail.to_owned(),
+            summary,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Area {
+    Services,
+    Nodes,
+    Proxies,
+    Calls,
+    Configuration,
+    Servers,
+    Disks,
+    Backups,
+    Certificates,
+    Releases,
+    Datacenters,
+    Copies,
+    /// An area of a later version.
+    #[serde(other)]
+    Other,
+}
+
+impl Area {
+    pub const ALL: [Area; 12] = [
+        Area::Services,
+        Area::Nodes,
+        Area::Proxies,
+        Area::Calls,
+        Area::Configuration,
+        Area::Servers,
+        Area::Disks,
+        Area::Backups,
+        Area::Certificates,
+        Area::Releases,
+        Area::Datacenters,
+        Area::Copies,
+    ];
+
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UncheckedReason {
+    Permission,
+    /// The agent blocks a route that shows the same.
+    Blocked,
+    NoServers,
+    NoLeader,
+    LeaderSilent,
+    OldServers,
+    /// The server that answers lacks recent changes.
+    ServerBehind,
+    /// A datacenter has joined a moment ago.
+    NotAsked,
+    /// Some proxies report no calls.
+    NotReported,
+    /// So much fails that the reports of agents and balancers have no room for all of it.
+    TooManyFailures,
+    /// A reason of a later version.
+    #[serde(other)]
+    Other,
+}

@@ -1,0 +1,6 @@
+//! The problems of the service mesh. Failing checks of sidecars are in `catalog`.
+
+pub(super) mod calls;
+pub(super) mod denials;
+pub(super) mod proxies;
+pub(super) mod proxy_notes;

@@ -1,0 +1,175 @@
+//! Proxies whose checks pass, although they hang, cannot open a port or are out of date. Each kind
+//! is one problem for a service, however many of its proxies have it.
+
+use tribune_outcomes::{Cause, Part};
+use tribune_sorted::SortedMap;
+use tribune_state::NodeName;
+use tribune_state::catalog::ServiceRow;
+use tribune_state::paged_lists::is_sidecar;
+
+use super::proxy_notes;
+use crate::finding::{Dependency, Finding};
+use crate::report::{ProblemKind, Reason, Severity};
+use crate::rules::Evidence;
+use crate::rules::catalog::instances::served_service;
+use crate::rules::catalog::{CatalogHealth, is_failing, of_check};
+use crate::rules::outcomes::{FailingActivity, failing_activities};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ProxyFault {
+    Hangs,
+    CannotListen,
+    Outdated,
+}
+
+impl ProxyFault {
+    fn of(cause: &Cause) -> ProxyFault {
+        match cause {
+            Cause::ProcessHangs => ProxyFault::Hangs,
+            Cause::PortInUse | Cause::PortBlocked => ProxyFault::CannotListen,
+            _ => ProxyFault::Outdated,
+        }
+    }
+
+    fn kind(self) -> ProblemKind {
+        match self {
+            ProxyFault::Hangs | ProxyFault::CannotListen => ProblemKind::ProxyFailing,
+            ProxyFault::Outdated => ProblemKind::ProxyOutdated,
+        }
+    }
+}
+
+/// The trouble of one proxy.
+struct Trouble<'a> {
+    proxy: &'a ServiceRow,
+    fault: ProxyFault,
+    finding: Finding,
+}
+
+pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
+    // An agent may write both a note and a report. The report comes later, and replaces the note.
+    let mut by_proxy = SortedMap::<(NodeName, &str), Trouble<'_>>::new();
+    for trouble in noted(&evidence.catalog)
+        .into_iter()
+        .chain(reported(evidence))
+    {
+        by_proxy.insert(
+            (trouble.proxy.node.folded(), trouble.proxy.id.as_str()),
+            trouble,
+        );
+    }
+    let mut by_service = SortedMap::<_, Vec<Trouble<'_>>>::new();
+    for trouble in by_proxy.into_values() {
+        let key = (served_service(trouble.proxy).folded(), trouble.fault.kind());
+        by_service.entry(key).or_default().push(trouble);
+    }
+    let groups = by_service.into_values();
+    groups
+        .flat_map(|troubles| of_service(troubles, &evidence.catalog))
+        .collect()
+}
+
+/// Returns the proxy that an activity is about, if the catalog has it.
+pub(in crate::rules) fn proxy_of<'a>(
+    failing: &FailingActivity<'_>,
+    catalog: &CatalogHealth<'a>,
+) -> Option<&'a ServiceRow> {
+    if failing.activity.part != Part::ProxyUpdates {
+        return None;
+    }
+    let id = failing.activity.name.as_str().into();
+    catalog
+        .tables
+        .service(&failing.node().into(), &id)
+        .map(|row| &**row)
+}
+
+fn reported<'a>(evidence: &Evidence<'a>) -> Vec<Trouble<'a>> {
+    let catalog = &evidence.catalog;
+    let mut troubles = Vec::new();
+    for failing in failing_activities(evidence) {
+        let Some(proxy) = proxy_of(&failing, catalog) else {
+            continue;
+        };
+        let fault = ProxyFault::of(failing.cause());
+        let mut finding = failing.finding(fault.kind(), "", catalog.now_ms);
+        finding.subject.service_id = proxy.id.to_string();
+        // A proxy that has stopped also fails its check, which says more.
+        if !catalog.is_usable(proxy) && failing.cause() == &Cause::ConnectionLost {
+            let service = served_service(proxy).folded();
+            finding.depends_on.push(Dependency::ServiceChecks(service));
+        }
+        troubles.push(Trouble {
+            proxy,
+            fault,
+            finding,
+        });
+    }
+    troubles
+}
+
+fn noted<'a>(catalog: &CatalogHealth<'a>) -> Vec<Trouble<'a>> {
+    let mut troubles = Vec::new();
+    for check in catalog.checks.iter().filter(|check| !is_failing(check)) {
+        let Some(note) = proxy_notes::note_in(check) else {
+            continue;
+        };
+        let row = catalog.tables.service(&check.node, &check.service_id);
+        // Any application's check could print such a line, so only those of proxies count.
+        let Some(proxy) = row.filter(|row| !row.kind.is_empty()) else {
+            continue;
+        };
+        let fault = proxy_notes::fault_in(note);
+        let mut finding =
+            of_check(fault.kind(), "", check, catalog.now_ms).because(Reason::ProxyNote);
+        note.clone_into(&mut finding.output);
+        troubles.push(Trouble {
+            proxy,
+            fault,
+            finding,
+        });
+    }
+    troubles
+}
+
+/// Completes the findings about the proxies of one service, which are all of one kind.
+fn of_service(troubles: Vec<Trouble<'_>>, catalog: &CatalogHealth<'_>) -> Vec<Finding> {
+    let Some(first) = troubles.first() else {
+        return Vec::new();
+    };
+    let service = served_service(first.proxy);
+    let proxies = if is_sidecar(first.proxy) {
+        catalog.sidecars(service)
+    } else {
+        catalog.instances(service)
+    };
+    let count = troubles.len();
+    // Their checks pass, so callers still use them.
+    let in_use = troubles
+        .iter()
+        .filter(|trouble| catalog.is_usable(trouble.proxy))
+        .count();
+    let is_none_left = in_use > 0 && in_use >= proxies.usable;
+
+    let mut findings = Vec::new();
+    for Trouble {
+        proxy,
+        fault,
+        mut finding,
+    } in troubles
+    {
+        finding.key = service.folded().to_string();
+        finding.subject.service = service.to_string();
+        finding.nodes.insert(proxy.node.to_string());
+        finding.count = count;
+        finding.total = proxies.total.max(count);
+        finding.severity = Severity::critical_if(is_none_left && fault != ProxyFault::Outdated);
+        if fault == ProxyFault::Hangs {
+            finding
+                .breaks
+                .push(Dependency::EveryInstance(service.folded()));
+        }
+        findings.push(finding);
+    }
+    findings
+}

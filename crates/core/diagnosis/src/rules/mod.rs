@@ -1,0 +1,92 @@
+//! The rules, each of which looks at the facts and returns what it finds.
+//!
+//! Invariant: a rule is independent of all others. It cannot see or change their findings, so the
+//! order of [`RULES`] does not matter. To add a rule, write such a function and list it there.
+
+mod catalog;
+mod clocks;
+mod configuration;
+mod consul_agents;
+mod cut_off;
+mod federation;
+mod mesh;
+mod outcomes;
+mod servers;
+mod upkeep;
+
+use tribune_outcomes::KnownReport;
+
+use self::catalog::CatalogHealth;
+pub use self::catalog::notable_checks;
+pub(crate) use self::catalog::of_check;
+pub use self::clocks::next_clock_offset_s;
+pub use self::configuration::failed_rollouts;
+pub(crate) use self::upkeep::certificates::{day_of, expiring};
+use crate::access::{Viewer, visible_reports};
+use crate::balancers;
+use crate::facts::Facts;
+use crate::finding::Finding;
+use crate::memory::History;
+
+#[derive(Clone, Copy)]
+pub struct Rule(fn(&Evidence<'_>) -> Vec<Finding>);
+
+pub const RULES: &[Rule] = &[
+    Rule(outcomes::requests::find),
+    Rule(outcomes::agents::find),
+    Rule(outcomes::silence::find),
+    Rule(servers::leader::find),
+    Rule(servers::health::find),
+    Rule(servers::disks::find),
+    Rule(servers::voters::find),
+    Rule(clocks::find),
+    Rule(cut_off::find_clients),
+    Rule(cut_off::find_servers),
+    Rule(catalog::nodes::find),
+    Rule(catalog::instances::find),
+    Rule(catalog::aliases::find),
+    Rule(catalog::tokens::find),
+    Rule(mesh::proxies::find),
+    Rule(mesh::calls::find),
+    Rule(mesh::denials::find),
+    Rule(|evidence| balancers::find(evidence.facts, evidence.viewer)),
+    Rule(configuration::find_refusals),
+    Rule(configuration::find_failed_rollouts),
+    Rule(federation::datacenters::find),
+    Rule(federation::copies::find),
+    Rule(upkeep::certificates::find),
+    Rule(upkeep::backups::find),
+    Rule(upkeep::releases::find),
+    Rule(consul_agents::find),
+];
+
+/// What a rule may look at.
+pub(crate) struct Evidence<'a> {
+    /// Nothing is hidden in these, so a rule must ask `viewer` before it uses one.
+    pub facts: &'a Facts,
+    pub history: &'a History,
+    pub viewer: Viewer<'a>,
+    /// The part of the catalog that the viewer may read.
+    catalog: CatalogHealth<'a>,
+    /// The reports of agents and balancers that the viewer may read.
+    reports: Vec<KnownReport>,
+}
+
+pub(crate) fn apply(
+    rules: &[Rule],
+    facts: &Facts,
+    history: &History,
+    viewer: Viewer<'_>,
+) -> Vec<Finding> {
+    let evidence = Evidence {
+        facts,
+        history,
+        viewer,
+        catalog: CatalogHealth::new(facts, viewer),
+        reports: visible_reports(&facts.outcomes.reports, viewer),
+    };
+    rules
+        .iter()
+        .flat_map(|Rule(find)| find(&evidence))
+        .collect()
+}

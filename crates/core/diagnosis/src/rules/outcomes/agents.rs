@@ -1,0 +1,112 @@
+//! The failing jobs of agents and balancers, and failing requests that are not for one service.
+//!
+//! A failure gets an existing kind if one has its meaning. Any other, including that of a part from
+//! a later version, is `agent-failing`.
+
+use serde::Serialize;
+use tribune_outcomes::{Cause, Part, ReporterKind};
+
+use super::requests::is_for_service;
+use super::{FailingActivity, failing_activities};
+use crate::finding::{Dependency, Escalation, Finding, node_key};
+use crate::report::{ProblemKind, Severity};
+use crate::rules::Evidence;
+use crate::rules::clocks::reported_offset_s;
+use crate::rules::mesh::proxies::proxy_of;
+
+pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for failing in failing_activities(evidence) {
+        let has_own_rule = is_for_service(&failing)
+            || reported_offset_s(&failing).is_some()
+            || proxy_of(&failing, &evidence.catalog).is_some();
+        if has_own_rule {
+            continue;
+        }
+        let mut finding = of_activity(&failing, evidence.facts.now_ms);
+        finding.severity = severity(&failing);
+        if !failing.activity.part.is_job() && finding.severity == Severity::Critical {
+            finding.escalation = Escalation::Always;
+        }
+        findings.push(finding);
+    }
+    findings
+}
+
+fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
+    let node = failing.node();
+    let name = &failing.activity.name;
+    match (failing.activity.part, failing.cause()) {
+        (Part::AntiEntropy, Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }) => {
+            failing.of_node(ProblemKind::TokenRefused, now_ms)
+        }
+        (Part::Disk, _) => {
+            let mut finding = failing.of_node(ProblemKind::DiskFailing, now_ms);
+            finding.breaks.push(Dependency::disk_of(node));
+            finding
+        }
+        (Part::BalancerUpdates, _) => {
+            let key = format!("{node}/{name}");
+            let mut finding = failing.finding(ProblemKind::BalancerFailing, &key, now_ms);
+            finding.breaks.push(Dependency::balancers_on(node));
+            finding
+        }
+        (Part::Certificate, _) if failing.reporter.kind == ReporterKind::Balancer => {
+            let mut finding = failing.finding(ProblemKind::BalancerCertificate, name, now_ms);
+            finding.subject.certificate.clone_from(name);
+            finding
+        }
+        _ => of_agent(failing, now_ms),
+    }
+}
+
+fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
+    let node = failing.node();
+    let part = failing.activity.part;
+    let part_name = json_name(&part);
+    let key = format!("{}/{part_name}", node_key(node));
+    let mut finding = failing.finding(ProblemKind::AgentFailing, &key, now_ms);
+    // The star cannot be confused with a node, because a valid node name has none.
+    let cause_name = json_name(failing.cause());
+    finding.widespread_key = Some(format!("*/{part_name}/{cause_name}"));
+    match part {
+        Part::ServerConnection => finding.breaks.push(Dependency::agent_of(node)),
+        // The agent's front door reports the same certificate with its date of expiry.
+        Part::Certificate => {
+            let name = failing.activity.name.clone();
+            finding.depends_on.push(Dependency::Certificate(name));
+        }
+        _ => {}
+    }
+    finding
+}
+
+fn severity(failing: &FailingActivity<'_>) -> Severity {
+    match failing.activity.part {
+        Part::Dns | Part::HttpApi | Part::Route | Part::MeshCalls | Part::ConsulAgent => {
+            failing.severity_of_requests()
+        }
+        // Without these jobs, the catalog is wrong or clients get no answer.
+        Part::AntiEntropy | Part::Checks | Part::ServerConnection | Part::Listener => {
+            Severity::Critical
+        }
+        // Anybody can send a wrong token or ask for a foreign name, which must not page anybody.
+        Part::ApiAccess | Part::DnsForwarding => Severity::Warning,
+        // The process goes on with what it has. If requests fail too, they make this critical.
+        Part::Join
+        | Part::Disk
+        | Part::Clock
+        | Part::Reload
+        | Part::Certificate
+        | Part::BalancerUpdates
+        | Part::ProxyUpdates
+        | Part::Other => Severity::Warning,
+    }
+}
+
+/// Returns the name that a part has in JSON, or the code of a cause.
+fn json_name(value: &impl Serialize) -> String {
+    let json = serde_json::to_value(value).unwrap_or_default();
+    let name = json.get("Code").unwrap_or(&json);
+    name.as_str().unwrap_or_default().to_owned()
+}

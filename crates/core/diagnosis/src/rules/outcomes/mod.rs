@@ -1,0 +1,156 @@
+//! The problems that agents and balancers report about their own requests and jobs. See ADR 44.
+//!
+//! These rules start from the symptom. A finding depends on something only if the observed cause
+//! points to it, and a failure without a known cause is still a problem.
+//!
+//! Invariant: every current failure that a viewer may see leads to a finding, here or in the rules
+//! for clocks and proxies. The only exceptions are named in `requests`.
+
+pub(super) mod agents;
+pub(super) mod requests;
+pub(super) mod silence;
+
+use tribune_outcomes::{
+    Activity, Cause, Counts, Failing, KnownReport, LastFailure, Part, Reporter,
+};
+
+use super::Evidence;
+use crate::finding::{Dependency, Finding, node_key};
+use crate::report::{ProblemKind, Severity};
+
+/// Requests that were under way at a repair still fail, and news of the repair takes a moment to
+/// reach every agent. So a failure this soon after a repair does not prove that it goes on.
+const AFTER_REPAIR_MS: u64 = 2000;
+
+/// An activity that is failing now.
+pub(super) struct FailingActivity<'a> {
+    pub reporter: &'a Reporter,
+    pub activity: &'a Activity,
+    has_succeeded: bool,
+    failing: Failing,
+    last_failure: Option<&'a LastFailure>,
+    report_age_ms: u64,
+}
+
+impl<'a> FailingActivity<'a> {
+    pub fn node(&self) -> &'a str {
+        &self.reporter.node
+    }
+
+    pub fn cause(&self) -> &'a Cause {
+        self.last_failure
+            .map_or(&Cause::Unknown, |last| &last.failure.cause)
+    }
+
+    /// Returns a warning with the symptom, the observed cause, and what that cause depends on.
+    pub fn finding(&self, kind: ProblemKind, key: &str, now_ms: u64) -> Finding {
+        let error = self.last_failure.map_or("", |last| &last.failure.error);
+        let mut finding = Finding::warning(kind, key)
+            .because(self.cause().clone())
+            .with_error(error);
+        self.node().clone_into(&mut finding.subject.node);
+        finding.subject.service.clone_from(&self.activity.service);
+        finding.subject.activity.clone_from(&self.activity.name);
+        finding.nodes.insert(self.node().to_owned());
+        finding.part = Some(self.activity.part);
+        finding.counts = self.failing.recent;
+
+        let reported_at_ms = now_ms.saturating_sub(self.report_age_ms);
+        finding.since_ms = Some(reported_at_ms.saturating_sub(self.failing.age_ms));
+        let last_age_ms = self.last_failure.map_or(0, |last| last.age_ms);
+        let failed_at_ms = reported_at_ms.saturating_sub(last_age_ms);
+        finding.confirmed_at_ms = Some(failed_at_ms.saturating_sub(AFTER_REPAIR_MS));
+        finding.depends_on = self.dependencies();
+
+        if !self.activity.service.is_empty() {
+            finding
+                .as_effect
+                .affected
+                .insert(self.activity.service.clone());
+        }
+        if !self.activity.part.is_job() {
+            let requests = (self.activity.service.clone(), self.activity.part);
+            finding
+                .as_effect
+                .requests
+                .insert(requests, self.failing.recent);
+        }
+        finding
+    }
+
+    /// Like [`FailingActivity::finding`], for a kind that has one problem for each node.
+    pub fn of_node(&self, kind: ProblemKind, now_ms: u64) -> Finding {
+        self.finding(kind, &node_key(self.node()), now_ms)
+    }
+
+    /// Requests are critical if at least half of them fail.
+    fn severity_of_requests(&self) -> Severity {
+        let Counts { attempts, failures } = self.failing.recent;
+        Severity::critical_if(failures.saturating_mul(2) >= attempts)
+    }
+
+    /// Returns what the observed cause points to, apart from the instances of a service.
+    fn dependencies(&self) -> Vec<Dependency> {
+        let node = self.node();
+        let part = self.activity.part;
+        let mut dependencies = match self.cause() {
+            Cause::NoLeader | Cause::NoServers => {
+                vec![Dependency::Leader, Dependency::agent_of(node)]
+            }
+            Cause::TimedOut | Cause::ConnectionLost if waits_only_for_servers(part) => {
+                vec![Dependency::Leader, Dependency::agent_of(node)]
+            }
+            Cause::DatacenterUnreachable { datacenter } => {
+                vec![Dependency::Datacenter(datacenter.clone())]
+            }
+            Cause::DiskFull | Cause::DiskReadOnly | Cause::DiskStalled if part != Part::Disk => {
+                vec![Dependency::disk_of(node)]
+            }
+            Cause::CertificateInvalid | Cause::ClockOffset { .. } => {
+                vec![Dependency::clock_of(node), Dependency::LeaderClock]
+            }
+            _ => Vec::new(),
+        };
+        match part {
+            Part::ServerConnection => dependencies.push(Dependency::agent_of(node)),
+            Part::AntiEntropy | Part::HttpApi | Part::ConsulAgent => {
+                dependencies.push(Dependency::Writes);
+            }
+            _ => {}
+        }
+        dependencies
+    }
+}
+
+/// True if the part talks to nobody but the servers, so that a timeout is about them.
+fn waits_only_for_servers(part: Part) -> bool {
+    matches!(
+        part,
+        Part::Dns
+            | Part::HttpApi
+            | Part::ConsulAgent
+            | Part::AntiEntropy
+            | Part::ServerConnection
+            | Part::Clock
+            | Part::BalancerUpdates
+    )
+}
+
+/// Returns what fails now. What a silent reporter last said may no longer be true.
+pub(super) fn failing_activities<'a>(evidence: &'a Evidence<'_>) -> Vec<FailingActivity<'a>> {
+    let current = evidence.reports.iter().filter(|known| !known.is_silent);
+    current.flat_map(failing_in).collect()
+}
+
+fn failing_in(known: &KnownReport) -> impl Iterator<Item = FailingActivity<'_>> {
+    known.report.activities.iter().filter_map(|row| {
+        Some(FailingActivity {
+            reporter: &known.report.reporter,
+            activity: &row.activity,
+            has_succeeded: row.has_succeeded,
+            failing: row.failing?,
+            last_failure: row.last_failure.as_ref(),
+            report_age_ms: known.age_ms,
+        })
+    })
+}

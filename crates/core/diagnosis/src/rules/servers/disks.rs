@@ -1,0 +1,43 @@
+//! Servers that say by gossip that their disk fails. That explains why such a server is unhealthy.
+
+use tribune_outcomes::Cause;
+
+use super::{members, severity};
+use crate::facts::DiskFault;
+use crate::finding::{Dependency, Finding};
+use crate::report::{ProblemKind, Reason};
+use crate::rules::Evidence;
+
+pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
+    if !evidence.viewer.is_operator() {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    for agent in &evidence.facts.agents {
+        let Some(fault) = agent.disk else {
+            continue;
+        };
+        let is_lost = evidence.catalog.is_lost(&agent.name);
+        let mut servers = members(evidence.facts).iter();
+        let is_silent = servers.any(|server| server.name == agent.name && !server.is_alive);
+        // A server answers the leader only after it has written, so a stalled disk silences it. A
+        // server that is silent for another reason may have stopped, and its tag is then outdated.
+        if is_silent && (is_lost || fault != DiskFault::Stalled) {
+            continue;
+        }
+        let mut finding = Finding::of_node(ProblemKind::DiskFailing, &agent.name);
+        finding.severity = severity(evidence.facts);
+        finding.breaks.push(Dependency::disk_of(&agent.name));
+        if !is_lost {
+            finding
+                .supersedes
+                .push((ProblemKind::ServerUnhealthy, finding.key.clone()));
+        }
+        findings.push(finding.because(match fault {
+            DiskFault::Full => Reason::Observed(Cause::DiskFull),
+            DiskFault::Stalled => Reason::Observed(Cause::DiskStalled),
+            DiskFault::Unwritable => Reason::DiskUnwritable,
+        }));
+    }
+    findings
+}

@@ -1,0 +1,394 @@
+//! Problems that agents and balancers report about their own requests and jobs.
+
+use tribune_diagnosis::report::{UncheckedReason, Verdict};
+use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::{
+    Activity, ActivityReport, Cause, Counts, Failing, Failure, KnownReport, LastFailure, Part,
+    Report, Reporter, ReporterKind, TokenUse,
+};
+use tribune_state::catalog::Deregister;
+
+use super::*;
+
+impl World {
+    /// Adds the report of an activity whose last ten attempts have failed, the last one just now.
+    pub fn report(
+        &mut self,
+        node: &str,
+        part: Part,
+        service: &str,
+        cause: Cause,
+    ) -> &mut ActivityReport {
+        let recent = Counts {
+            attempts: 10,
+            failures: 10,
+        };
+        let activity = ActivityReport {
+            activity: Activity::of(part).for_service(service).named("name"),
+            minute: recent,
+            has_succeeded: false,
+            last_failure: Some(LastFailure {
+                failure: Failure::new(cause, &"raw error"),
+                age_ms: 0,
+            }),
+            failing: Some(Failing {
+                age_ms: 6000,
+                recent,
+            }),
+        };
+        let reporter = Reporter {
+            kind: ReporterKind::Agent,
+            node: node.to_owned(),
+            id: format!("{node}@10.0.0.1"),
+        };
+        self.outcomes.reports.push(KnownReport {
+            report: Arc::new(Report::new(reporter, vec![activity], Vec::new())),
+            age_ms: 0,
+            is_silent: false,
+        });
+        self.last_report().activities.last_mut().unwrap()
+    }
+
+    fn last_report(&mut self) -> &mut Report {
+        Arc::make_mut(&mut self.outcomes.reports.last_mut().unwrap().report)
+    }
+
+    fn run_agents(&mut self, names: &[&str]) {
+        let agent = |name: &&str| RunningAgent {
+            name: (*name).to_owned(),
+            is_server: name.starts_with('s'),
+            ..RunningAgent::default()
+        };
+        self.agents = names.iter().map(agent).collect();
+    }
+
+    fn ids(&mut self) -> Vec<String> {
+        let problems = self.diagnose().problems.into_iter();
+        problems.map(|problem| problem.id).collect()
+    }
+}
+
+#[test]
+fn failing_requests_are_one_problem_for_a_service_even_without_a_known_cause() {
+    let mut world = World::formed();
+    world.set_instance("n1", "shop", "passing");
+    world.report("n2", Part::Route, "shop", Cause::Unknown);
+    world.report("n3", Part::Route, "shop", Cause::Unknown);
+    let problem = world.expect(&["critical: Requests for shop fail at a load balancer on n2, n3."]);
+    assert_eq!(problem.id, "requests-failing/shop");
+    assert_eq!((problem.attempts, problem.failures), (20, 20));
+    assert_eq!(
+        (&*problem.cause, &*problem.error),
+        ("raw error", "raw error")
+    );
+    assert_eq!(
+        problem.next_step,
+        "The log of the load balancer on each of these nodes has the details."
+    );
+}
+
+#[test]
+fn requests_are_critical_once_half_of_them_fail() {
+    for (failures, verdict) in [(4, Verdict::Warning), (5, Verdict::Critical)] {
+        let mut world = World::formed();
+        let activity = world.report("n1", Part::HttpApi, "", Cause::Overloaded);
+        activity.failing.as_mut().unwrap().recent.failures = failures;
+        assert_eq!(world.diagnose().status, verdict);
+    }
+}
+
+#[test]
+fn dns_that_finds_nothing_is_compared_with_the_catalog() {
+    let mut world = World::formed();
+    world.set_instance("n1", "web", "passing");
+    world.report("n2", Part::Dns, "web", Cause::NoInstance);
+    let problem = world.expect(&["critical: DNS lookups of web fail on n2."]);
+    assert_eq!(problem.reason, Reason::InstancesNotFound { passing: 1 });
+
+    world.set_instance("n1", "web", "critical");
+    let problem = world.expect(&["critical: web has no healthy instance."]);
+    assert_eq!(problem.requests[0].part, Part::Dns);
+    assert_eq!(problem.requests[0].failures, 10);
+}
+
+#[test]
+fn a_route_is_explained_by_a_lost_node_but_not_by_an_instance_that_it_avoids() {
+    let mut world = World::formed();
+    world.set_instance("n1", "web", "passing");
+    world.set_instance("n2", "web", "critical");
+    world.report("n3", Part::Route, "web", Cause::TimedOut);
+    assert_eq!(world.ids(), ["requests-failing/web", "service-failing/web"]);
+    world.set_node("n2", "serfHealth", "critical");
+    assert_eq!(world.ids(), ["node-lost/n2"]);
+}
+
+#[test]
+fn failing_requests_make_planned_work_critical() {
+    let mut world = World::formed();
+    world.set_instance("n1", "web", "passing");
+    world.set_node("n1", "_node_maintenance", "critical");
+    world.report("n2", Part::Route, "web", Cause::NoInstance);
+    world.expect(&["critical: The node n1 is in maintenance."]);
+}
+
+#[test]
+fn a_service_is_missing_while_callers_ask_for_it_unless_dns_never_knew_it() {
+    for (part, has_succeeded, total) in [
+        (Part::Route, false, 1),
+        (Part::MeshCalls, false, 1),
+        (Part::Dns, true, 1),
+        (Part::Dns, false, 0),
+    ] {
+        let mut world = World::formed();
+        world
+            .report("n2", part, "shop", Cause::NoInstance)
+            .has_succeeded = has_succeeded;
+        assert_eq!(world.ids(), ["service-missing/shop"][..total], "{part:?}");
+    }
+}
+
+#[test]
+fn removing_a_crashed_service_repairs_nothing() {
+    let mut world = World::formed();
+    world.set_instance("n1", "shop", "critical");
+    world.report("n2", Part::Dns, "shop", Cause::NoInstance);
+    world.fail_calls("web", "shop");
+    assert_eq!(world.ids(), ["service-failing/shop"]);
+    let removal = Deregister {
+        node: "n1".into(),
+        ..Deregister::default()
+    };
+    world.write(Command::Catalog(CatalogCommand::Deregister(removal)));
+    let problem = world.expect(&["critical: shop is missing."]);
+    assert_eq!(problem.callers.names, ["web"]);
+}
+
+#[test]
+fn after_an_election_a_failure_counts_only_if_it_happens_again() {
+    let mut world = World::formed();
+    let with_leader = world.leader.clone();
+    world.leader = LeaderFacts::absent(Reason::Electing.into());
+    world.report("n1", Part::AntiEntropy, "", Cause::NoLeader);
+    assert_eq!(world.ids(), ["no-leader"]);
+
+    world.leader = with_leader;
+    world.expect(&[]);
+    world.now_ms += 30_000;
+    world.outcomes.reports[0].age_ms = 30_000;
+    world.expect(&[]);
+    world.outcomes.reports[0].age_ms = 0;
+    assert_eq!(world.ids(), ["agent-failing/n1/anti-entropy"]);
+}
+
+#[test]
+fn a_failure_gets_the_existing_kind_that_has_its_meaning() {
+    let token = TokenUse::Agent;
+    for (part, cause, id, status) in [
+        (
+            Part::AntiEntropy,
+            Cause::TokenNotFound { token },
+            "token-refused/n1",
+            Verdict::Critical,
+        ),
+        (
+            Part::AntiEntropy,
+            Cause::NameTaken,
+            "agent-failing/n1/anti-entropy",
+            Verdict::Critical,
+        ),
+        (
+            Part::Disk,
+            Cause::DiskFull,
+            "disk-failing/n1",
+            Verdict::Warning,
+        ),
+        (
+            Part::Clock,
+            Cause::ClockOffset { seconds: 300 },
+            "clock-differs/n1",
+            Verdict::Warning,
+        ),
+        (
+            Part::BalancerUpdates,
+            Cause::Unknown,
+            "balancer-failing/n1/name",
+            Verdict::Warning,
+        ),
+        (
+            Part::ApiAccess,
+            Cause::Unknown,
+            "agent-failing/n1/api-access",
+            Verdict::Warning,
+        ),
+        (
+            Part::Reload,
+            Cause::Unknown,
+            "agent-failing/n1/reload",
+            Verdict::Warning,
+        ),
+        (
+            Part::Other,
+            Cause::Unknown,
+            "agent-failing/n1/other",
+            Verdict::Warning,
+        ),
+    ] {
+        let mut world = World::formed();
+        world.report("n1", part, "", cause.clone());
+        let diagnosis = world.diagnose();
+        assert_eq!((diagnosis.status, diagnosis.total), (status, 1), "{id}");
+        assert_eq!(diagnosis.problems[0].id, id);
+        assert_eq!(diagnosis.problems[0].reason, Reason::Observed(cause));
+    }
+}
+
+#[test]
+fn a_report_and_a_tag_about_one_token_are_one_problem_with_the_observed_cause() {
+    let mut world = World::formed();
+    world.run_agents(&["n1"]);
+    world.agents[0].has_refused_token = true;
+    let token = TokenUse::Agent;
+    world.report("n1", Part::AntiEntropy, "", Cause::TokenNotFound { token });
+    let problem = world.expect(&["critical: The catalog may be wrong about the node n1."]);
+    assert_eq!(
+        problem.next_step,
+        "Set a valid token in acl.tokens.agent on n1."
+    );
+}
+
+#[test]
+fn the_same_failure_on_many_nodes_is_one_problem() {
+    let mut world = World::formed();
+    for node in ["n1", "n2", "n3"] {
+        world.report(node, Part::Reload, "", Cause::InvalidConfiguration);
+    }
+    world.report("n4", Part::Reload, "", Cause::FileMissing);
+    world.expect(&[
+        "warning: Reloading the configuration has failed on n1, n2, n3.",
+        "warning: Reloading the configuration has failed on n4.",
+    ]);
+}
+
+#[test]
+fn a_wrong_clock_explains_a_certificate_that_seems_to_expire() {
+    let mut world = World::formed();
+    world.run_agents(&["s1", "n1"]);
+    world.agents[1].certificate_end = Some("2026-01-03".to_owned());
+    world.report("n1", Part::Certificate, "", Cause::CertificateInvalid);
+    world.report(
+        "n1",
+        Part::Clock,
+        "",
+        Cause::ClockOffset { seconds: 259_200 },
+    );
+    world.expect(&["warning: The clock of the node n1 differs from the others."]);
+}
+
+#[test]
+fn client_agents_outvote_the_clock_of_a_single_server() {
+    let mut world = World::formed();
+    world.run_agents(&["s1", "n1", "n2"]);
+    for node in ["n1", "n2"] {
+        world.report(node, Part::Clock, "", Cause::ClockOffset { seconds: -300 });
+    }
+    let problem = world.expect(&["warning: The clock of the server s1 differs from the others."]);
+    assert_eq!(problem.cause, "it is 300 seconds ahead");
+}
+
+#[test]
+fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
+    let mut world = World::formed();
+    world.set_with_sidecar("n1", "db", "passing");
+    let noted = CheckRow {
+        output: "Success\nThe proxy fails calls: it seems to hang.".to_owned(),
+        ..check("db:1", "passing")
+    };
+    world.register("n1", Some(sidecar("db")), noted);
+    let activity = world.report("n1", Part::ProxyUpdates, "db", Cause::ProcessHangs);
+    activity.activity.name = "db-sidecar-proxy".to_owned();
+    let summary = "critical: db: 1 of 1 instance has a proxy that hangs or cannot open a port.";
+    assert_eq!(
+        world.expect(&[summary]).reason,
+        Reason::Observed(Cause::ProcessHangs)
+    );
+}
+
+#[test]
+fn a_silent_reporter_is_a_problem_only_while_its_agent_runs_and_its_failures_are_not() {
+    let mut world = World::formed();
+    world.report("n1", Part::HttpApi, "", Cause::Unknown);
+    world.outcomes.reports[0].is_silent = true;
+    world.expect(&[]);
+
+    world.run_agents(&["n1"]);
+    world.expect(&["warning: The agent on n1 has stopped reporting."]);
+    let mut balancer = BalancerState::default();
+    ":80".clone_into(&mut balancer.address);
+    world.last_report().balancers.push(balancer);
+    world.expect(&["critical: The load balancer at :80 on n1 has stopped reporting."]);
+}
+
+#[test]
+fn missing_reports_are_always_shown_but_an_upgrade_or_an_election_raises_no_alarm() {
+    for (reason, later) in [
+        (UncheckedReason::OldServers, Verdict::Well),
+        (UncheckedReason::LeaderSilent, Verdict::Unknown),
+    ] {
+        let mut world = World::formed();
+        world.outcomes.not_fetched = Some(reason);
+        let diagnosis = world.diagnose();
+        assert_eq!(
+            (diagnosis.status, diagnosis.caveats[0].reason),
+            (Verdict::Well, reason)
+        );
+        world.now_ms += 10_000;
+        let diagnosis = world.diagnose();
+        assert_eq!(diagnosis.status, later);
+        assert_eq!(diagnosis.caveats.len() + diagnosis.unchecked.len(), 1);
+    }
+    let mut world = World::formed();
+    world.outcomes.is_incomplete = true;
+    assert_eq!(world.diagnose().status, Verdict::Unknown);
+}
+
+#[test]
+fn a_limited_token_sees_only_the_failures_of_its_services() {
+    let mut world = World::formed();
+    world.set_instance("hidden", "web", "passing");
+    world.report("n1", Part::Route, "web", Cause::NoInstance);
+    world.report("n1", Part::Route, "secret", Cause::Unknown);
+    world.report("n1", Part::Disk, "", Cause::DiskFull);
+    world
+        .report("n1", Part::MeshCalls, "web", Cause::TimedOut)
+        .activity
+        .name = "secret".to_owned();
+    let diagnosis = world.diagnose_with(&[(Resource::Service, "web"), (Resource::Node, "n1")]);
+    assert_eq!(
+        lines(&diagnosis),
+        ["critical: Requests for web fail at a load balancer on n1."]
+    );
+    assert_eq!(
+        diagnosis.problems[0].reason,
+        Reason::Observed(Cause::NoInstance)
+    );
+}
+
+#[test]
+fn reasons_and_causes_share_one_form_and_a_later_code_is_unknown() {
+    for (json, reason) in [
+        (
+            r#"{"Code":"server-behind","Entries":3}"#,
+            Reason::ServerBehind { entries: 3 },
+        ),
+        (
+            r#"{"Code":"error-status","Status":502}"#,
+            Cause::ErrorStatus { status: 502 }.into(),
+        ),
+        (r#"{"Code":"unknown"}"#, Reason::UNKNOWN),
+    ] {
+        assert_eq!(serde_json::to_string(&reason).unwrap(), json);
+        assert_eq!(serde_json::from_str::<Reason>(json).unwrap(), reason);
+    }
+    let later = serde_json::from_str::<Reason>(r#"{"Code": "moon-phase", "Phase": 3}"#);
+    assert_eq!(later.unwrap(), Reason::UNKNOWN);
+}

@@ -1,0 +1,116 @@
+//! Deployments and restarts raise no alarm, but a check that stays critical does.
+
+use tribune_outcomes::{Cause, Part};
+
+use super::*;
+
+/// A check that an agent runs every ten seconds.
+fn agent_check(id: &str, kind: &str, status: &str, output: &str) -> CheckRow {
+    CheckRow {
+        kind: kind.into(),
+        interval: "10s".into(),
+        output: output.to_owned(),
+        ..check(id, status)
+    }
+}
+
+fn set_web(world: &mut World, node: &str, status: &str, output: &str) {
+    world.register(
+        node,
+        Some(instance("web")),
+        agent_check("web", "http", status, output),
+    );
+}
+
+#[test]
+fn a_check_without_a_first_result_is_a_problem_only_after_a_while() {
+    for kind in ["http", "ttl"] {
+        let mut world = World::formed();
+        world.register(
+            "n1",
+            Some(instance("web")),
+            agent_check("web", kind, "critical", ""),
+        );
+        world.register("n2", None, agent_check("disk", kind, "critical", ""));
+        world.now_ms += 14_000;
+        world.expect(&[]);
+        world.now_ms += 1000;
+        let problem = world.expect(&[
+            "critical: A check of the node n2 fails.",
+            "critical: web has no healthy instance.",
+        ]);
+        assert_eq!(problem.reason, Reason::CheckWithoutResult);
+    }
+}
+
+#[test]
+fn a_new_application_may_start_after_its_first_probe_but_its_own_word_counts_at_once() {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "critical", "connection refused");
+    world.expect(&[]);
+    world.register(
+        "n1",
+        Some(instance("db")),
+        agent_check("db", "ttl", "critical", "no disk"),
+    );
+    world.expect(&["critical: db has no healthy instance."]);
+}
+
+#[test]
+fn a_new_instance_neither_hides_nor_adds_to_a_real_failure() {
+    let mut world = World::formed();
+    world.set_instance("n1", "web", "passing");
+    world.set_instance("n2", "web", "critical");
+    set_web(&mut world, "n3", "critical", "");
+    world.expect(&["warning: web: 1 of 3 instances does not pass."]);
+}
+
+#[test]
+fn a_restart_is_quiet_while_another_instance_serves() {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "passing", "ok");
+    set_web(&mut world, "n2", "passing", "ok");
+    set_web(&mut world, "n1", "critical", "connection refused");
+    world.now_ms += 14_000;
+    world.expect(&[]);
+    world.now_ms += 1000;
+    world.expect(&["warning: web: 1 of 2 instances does not pass."]);
+}
+
+#[test]
+fn the_failure_of_the_last_instance_is_reported_at_once() {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "passing", "ok");
+    set_web(&mut world, "n1", "critical", "connection refused");
+    world.expect(&["critical: web has no healthy instance."]);
+}
+
+#[test]
+fn a_sidecar_may_take_a_moment_to_start_and_to_restart() {
+    let mut world = World::formed();
+    world.set_instance("n1", "db", "passing");
+    let set_sidecar = |world: &mut World, status| {
+        world.register(
+            "n1",
+            Some(sidecar("db")),
+            agent_check("db:1", "tcp", status, "text"),
+        );
+    };
+    set_sidecar(&mut world, "critical");
+    world.now_ms += 14_000;
+    world.expect(&[]);
+    set_sidecar(&mut world, "passing");
+    set_sidecar(&mut world, "critical");
+    world.now_ms += 4000;
+    world.expect(&[]);
+    world.now_ms += 1000;
+    world.expect(&["critical: db has no healthy sidecar."]);
+}
+
+#[test]
+fn a_starting_instance_is_a_problem_as_soon_as_requests_fail_because_of_it() {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "critical", "");
+    world.report("n2", Part::Route, "web", Cause::NoInstance);
+    world.expect(&["critical: web has no healthy instance."]);
+}
