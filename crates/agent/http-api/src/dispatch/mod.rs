@@ -147,6 +147,10 @@ fn find_route(
         if !is_disabled {
             return Ok((route_index, route));
         }
+        if path != "/" {
+            let text = format!("{}\n", messages::UI_DISABLED);
+            return Err(Reply::text(StatusCode::NOT_FOUND, text).into());
+        }
     }
     // No enabled route serves this path.
     Err(Box::new(if path == "/" {

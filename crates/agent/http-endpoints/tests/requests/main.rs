@@ -149,7 +149,7 @@ async fn block_endpoints_refuses_requests() {
             ("PUT /v1/kv/a", "x", S::FORBIDDEN, m::ACCESS_RESTRICTED),
             ("GET /v1/catalog/nodes?cached", "", S::OK, "*"),
             ("GET /", "", S::OK, m::UI_DISABLED),
-            ("GET /ui/", "", S::NOT_FOUND, m::NOT_V1),
+            ("GET /ui/", "", S::NOT_FOUND, m::UI_DISABLED),
         ],
     )
     .await;
