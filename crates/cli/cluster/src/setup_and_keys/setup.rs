@@ -518,6 +518,8 @@ fn summary(
         text += &format!(
             "Start an agent with each new directory:\n  {program} agent -config-dir=DIR\n\n"
         );
+        text += "The web UI is off. To turn it on, start an agent with -ui, and open \
+                 /ui/ on its HTTP port.\n\n";
     }
     if has_change(Change::Renewed) {
         text += &format!(

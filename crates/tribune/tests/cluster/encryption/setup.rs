@@ -488,3 +488,11 @@ fn a_second_datacenter_finds_the_services_of_the_first_and_can_become_the_primar
         "{config}"
     );
 }
+
+#[test]
+fn setup_says_that_the_ui_is_off_and_how_to_turn_it_on() {
+    let folder = temp_dir();
+    let output = run(folder.path(), "setup -servers=127.0.0.1 -out=cluster");
+    assert!(output.contains("The web UI is off"), "{output}");
+    assert!(output.contains("start an agent with -ui"), "{output}");
+}
