@@ -13,6 +13,7 @@ mod all_datacenters;
 mod lookup;
 pub mod names;
 mod outcomes;
+pub mod probe;
 mod question;
 mod record_finder;
 mod record_sets;
@@ -32,6 +33,7 @@ use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
 
 use self::lookup::LookupResult;
+pub use self::outcomes::lookups_in;
 pub use self::record_finder::zones::{distance as zone_distance, locality};
 use self::record_sets::RecordSets;
 pub use self::recursors::{Forward, Forwarder};

@@ -33,6 +33,44 @@ paths:
           $ref: '#/components/responses/ServerError'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/status/activity:
+    get:
+      tags: [Diagnosis]
+      operationId: listActivity
+      summary: List what has recently happened to requests and jobs
+      description: |
+        Returns the outcomes of the last minute: those of all activities of this agent, those that
+        keep failing anywhere in the datacenter, and the traffic of the front doors. An activity is
+        one thing that a part of Tribune does, such as answering DNS lookups for one service.
+
+        A report needs `node:read` on its node. An activity needs `service:read` on its service,
+        or `operator:read` if it has none. If no server answers, the status is still 200, and the
+        response contains only this agent's activities.
+      parameters:
+        - name: service
+          in: query
+          description: Selects the activities of the service with this name.
+          schema:
+            type: string
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The activities, grouped by the process that reports them.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ActivityList'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/agent/why/service/{service}:
     get:
       tags: [Diagnosis]
@@ -45,6 +83,9 @@ paths:
         The agent adds what only it knows: the instances that it has not written to the catalog
         yet, and the runs of its own checks. With `agent:read`, the response also includes the
         agent's load balancers. An unknown service gets status 200, with `Known` set to false.
+
+        The response also shows what has happened to real requests. If DNS lookups keep failing,
+        or an instance's agent cannot update the catalog, the instance gets a note about that.
       parameters:
         - name: service
           in: path
@@ -81,6 +122,14 @@ paths:
           in: query
           description: >-
             Shows each instance together with its sidecar.
+          schema:
+            type: boolean
+        - name: try
+          in: query
+          description: >-
+            Sends a probe. The agent looks the service up at its own DNS port, and opens a TCP
+            connection to each of up to 10 instances in the answer, without sending data. This
+            needs `agent:read`, and allows at most one `tag`.
           schema:
             type: boolean
         - name: limit
@@ -542,6 +591,237 @@ components:
           description: >-
             True if the query parameter `fold` asked to show each instance with its sidecar, but
             no server was available to look up the sidecars.
+        Activity:
+          $ref: '#/components/schemas/ActivityList'
+          description: The recent requests and jobs that concern the service, if there are any.
+        StaleInstances:
+          type: array
+          items:
+            $ref: '#/components/schemas/StaleInstance'
+          description: The instances whose agents cannot update the catalog.
+        Probe:
+          type: array
+          items:
+            $ref: '#/components/schemas/ServiceProbeStep'
+          description: The steps of the probe. Only with `try`.
+    StaleInstance:
+      type: object
+      description: An instance that the catalog may be wrong about.
+      required: [Node, ID, Failure]
+      properties:
+        Node:
+          type: string
+          description: The name of the instance's node.
+        ID:
+          type: string
+          description: The ID of the instance.
+        Failure:
+          $ref: '#/components/schemas/ObservedFailure'
+          description: Why the agent cannot update the catalog.
+    ServiceProbeStep:
+      type: object
+      description: One step of the path that a client takes to a service.
+      required: [Action]
+      properties:
+        Action:
+          type: string
+          description: What the agent has tried.
+        Result:
+          type: string
+          description: What the step has found, unless it has failed.
+        Failure:
+          $ref: '#/components/schemas/ObservedFailure'
+          description: Why the step has failed. Missing if it has succeeded.
+    ActivityList:
+      type: object
+      description: What has recently happened to requests and background jobs.
+      required: [Reports, IsComplete]
+      properties:
+        Reports:
+          type: array
+          items:
+            $ref: '#/components/schemas/ReceivedReport'
+          description: One report for each agent or load balancer that has something to show.
+        IsComplete:
+          type: boolean
+          description: >-
+            False if the reports of other agents and load balancers may be missing or out of date,
+            for example because no server has answered.
+    ReceivedReport:
+      type: object
+      description: A report, and how current it is.
+      required: [Report, AgeMs, IsSilent]
+      properties:
+        Report:
+          $ref: '#/components/schemas/OutcomeReport'
+          description: The report.
+        AgeMs:
+          type: integer
+          minimum: 0
+          description: >-
+            The milliseconds since the leader received the report. Add them to the ages in the
+            report.
+        IsSilent:
+          type: boolean
+          description: >-
+            True if the process has stopped reporting without saying so. Its last report may no
+            longer be true.
+    OutcomeReport:
+      type: object
+      description: The activities of one process.
+      required: [Reporter, Omitted]
+      properties:
+        Reporter:
+          $ref: '#/components/schemas/OutcomeReporter'
+          description: The process that has sent the report.
+        Activities:
+          type: array
+          items:
+            $ref: '#/components/schemas/ActivityOutcomes'
+          description: The outcomes of each activity.
+        Omitted:
+          type: integer
+          minimum: 0
+          description: The number of failing activities for which the report had no room.
+        Balancers:
+          type: array
+          items:
+            type: object
+          description: The state of each load balancer in the process. Only with `operator:read`.
+    OutcomeReporter:
+      type: object
+      description: A process that reports its outcomes.
+      required: [Kind, Node, ID]
+      properties:
+        Kind:
+          type: string
+          description: >-
+            `agent`, or `balancer` for `tribune lb`. Later versions may add kinds.
+        Node:
+          type: string
+          description: The agent's node. For `tribune lb`, it is the node of the agent that it uses.
+        ID:
+          type: string
+          description: Identifies the process, and stays the same when it restarts.
+    ActivityOutcomes:
+      type: object
+      description: What has recently happened in one activity.
+      required: [Activity, Minute, HasSucceeded]
+      properties:
+        Activity:
+          $ref: '#/components/schemas/ActivityName'
+          description: Which activity this is.
+        Minute:
+          $ref: '#/components/schemas/AttemptCounts'
+          description: The attempts of the last minute.
+        HasSucceeded:
+          type: boolean
+          description: True if any attempt has succeeded since the process started.
+        LastFailure:
+          $ref: '#/components/schemas/RecentFailure'
+          description: >-
+            The last failure, if it was in the last minute or the activity is still failing.
+        Failing:
+          $ref: '#/components/schemas/LastingFailures'
+          description: Present if the failures have lasted long enough to be a problem.
+    ActivityName:
+      type: object
+      description: One thing that a part of Tribune does again and again.
+      required: [Part]
+      properties:
+        Part:
+          type: string
+          description: >-
+            The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-access`,
+            `route`, `mesh-calls` or `consul-agent`. Or the background job: `listener`,
+            `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`, `reload`,
+            `certificate`, `balancer-updates` or `proxy-updates`. Later versions may add parts.
+        Service:
+          type: string
+          description: >-
+            The service that suffers if the activity fails. Missing if the whole node suffers.
+        Name:
+          type: string
+          description: Tells the activity from others of the same part, such as the name of a route.
+    AttemptCounts:
+      type: object
+      description: How often an activity was attempted.
+      required: [Attempts, Failures]
+      properties:
+        Attempts:
+          type: integer
+          minimum: 0
+          description: All attempts, including those that failed.
+        Failures:
+          type: integer
+          minimum: 0
+          description: The attempts that failed.
+    RecentFailure:
+      type: object
+      description: The last failure of an activity.
+      required: [Failure, AgeMs]
+      properties:
+        Failure:
+          $ref: '#/components/schemas/ObservedFailure'
+          description: What went wrong.
+        AgeMs:
+          type: integer
+          minimum: 0
+          description: The milliseconds since the failure.
+    LastingFailures:
+      type: object
+      description: Failures that have gone on for at least five seconds.
+      required: [AgeMs, Recent]
+      properties:
+        AgeMs:
+          type: integer
+          minimum: 0
+          description: The milliseconds since the first of the failures.
+        Recent:
+          $ref: '#/components/schemas/AttemptCounts'
+          description: The attempts of the last few seconds.
+    ObservedFailure:
+      type: object
+      description: One failed attempt.
+      required: [Cause, Error]
+      properties:
+        Cause:
+          $ref: '#/components/schemas/ObservedCause'
+          description: The cause, as far as it was observed.
+        Error:
+          type: string
+          description: The error message, for people to read.
+    ObservedCause:
+      type: object
+      description: Why an attempt has failed.
+      required: [Code]
+      properties:
+        Code:
+          type: string
+          description: >-
+            The kind of cause, such as `no-instance`, `token-not-found` or `connection-refused`.
+            It is `unknown` if no cause was observed. Treat a code that you do not know as
+            `unknown`.
+        Token:
+          type: string
+          description: >-
+            For `token-not-found` and `permission-denied`, which token was used: `agent`, `dns`,
+            `registration`, `balancer`, `proxy` or `request`.
+        Datacenter:
+          type: string
+          description: For `datacenter-unreachable`, the name of the datacenter.
+        Status:
+          type: integer
+          minimum: 0
+          description: For `error-status`, the HTTP status of the application's response.
+        Seconds:
+          type: integer
+          description: >-
+            For `clock-offset`, how far the clock is ahead of the leader's, or behind it if
+            negative.
+        Previous:
+          type: string
+          description: For `node-renamed`, the node's previous name.
     InstanceRemoval:
       type: object
       description: >-

@@ -171,8 +171,7 @@ impl LookupOutcomes {
         if known.len() >= DATACENTERS_MAX {
             return self.other_names.clone();
         }
-        let activity = Activity::of(Part::Dns).named(&format!("datacenter {name}"));
-        let tracker = self.outcomes.tracker(activity);
+        let tracker = self.outcomes.tracker(lookups_in(name));
         known.insert(name.to_owned(), tracker.clone());
         tracker
     }
@@ -269,6 +268,11 @@ impl LookupOutcomes {
             Cause::NoLeader
         }
     }
+}
+
+/// Returns the activity that counts this agent's lookups in another datacenter.
+pub fn lookups_in(datacenter: &str) -> Activity {
+    Activity::of(Part::Dns).named(&format!("datacenter {datacenter}"))
 }
 
 /// Why data for a lookup could not be fetched.

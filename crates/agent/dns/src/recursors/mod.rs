@@ -5,8 +5,8 @@
 //! which is a failure if all recursors time out. At most `FORWARDS_MAX` questions are in progress.
 //! Source: Consul 2.1 documentation, `recursors`; RFC 1035, 5452.
 
-mod exchange;
-mod records;
+pub mod exchange;
+pub mod records;
 #[cfg(test)]
 mod tests;
 
@@ -52,20 +52,20 @@ const CODE_NX_DOMAIN: u16 = 3;
 /// The response code of a server that does not resolve names for this client.
 const CODE_REFUSED: u16 = 5;
 
-/// A question to a recursor.
+/// A question to a DNS server.
 #[derive(Clone, Copy)]
-struct Question<'a> {
+pub struct Question<'a> {
     /// The client's request. Its header flags, class and EDNS settings are used for the question to
     /// the recursor.
-    request: &'a Request,
-    name: &'a Name,
-    qtype: u16,
+    pub request: &'a Request,
+    pub name: &'a Name,
+    pub qtype: u16,
     /// The longest answer that the client accepts.
-    bytes_max: usize,
+    pub bytes_max: usize,
 }
 
 /// Reads the response code from the header of a message.
-fn code(answer: &[u8]) -> Option<u16> {
+pub fn code(answer: &[u8]) -> Option<u16> {
     let flags = answer.get(2..4)?.try_into().ok()?;
     Some(u16::from_be_bytes(flags) & CODE_MASK)
 }

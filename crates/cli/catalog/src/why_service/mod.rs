@@ -2,11 +2,14 @@
 //!
 //! The agent sends the explanation as a `Why`, and this file formats it as one block of text for
 //! each instance. An instance is "in" if a health query, DNS or a load balancer uses it, and else
-//! "out".
+//! "out". After these blocks come the service's recent requests, and the steps of a probe.
+
+mod observations;
 
 use std::collections::HashMap;
 
-use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
+use serde::{Deserialize, Serialize};
+use tribune_cli_base::output::{FORMAT_FLAG, shell_word, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
@@ -17,6 +20,10 @@ use tribune_client::api::visible;
 use tribune_client::api::why::{
     Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
 };
+use tribune_client::raw;
+use tribune_outcomes::{ServiceObservations, StaleInstance};
+
+use self::observations::{format_probe, format_requests};
 
 pub const COMMAND: Command = Command {
     name: "why",
@@ -44,14 +51,26 @@ check with its recent runs. Only the agent that runs a check knows about those
 runs, so ask the agent on the service's machine. The command exits with 1 if
 there is no such service.
 
+Below the instances, it shows how the service's DNS lookups, routes and mesh
+calls have fared in the last minute.
+
+With -try, the agent also looks the service up at its own DNS port, and opens a
+TCP connection to each of up to 10 instances in the answer. It sends them no
+data. The command exits with 2 if a step fails. The probe needs agent:read.
+
     $ {program} why service web
     $ {program} why service -tag=v2 web
+    $ {program} why service -try web
 ",
     flags: &[
         FORMAT_FLAG,
         Flag::list(
             "tag",
             "Explain the answers to clients that ask for this tag; may be repeated.",
+        ),
+        Flag::bool(
+            "try",
+            "Look the service up in DNS, and connect to its instances.",
         ),
     ],
     run: Run::Flags(explain_service),
@@ -61,6 +80,18 @@ there is no such service.
 /// The kind of a TTL check, which waits for the application to report instead of running a probe.
 const TTL: &str = "ttl";
 
+const ROUTE: &str = "/v1/agent/why/service/";
+const EXIT_PROBE_FAILED: u8 = 2;
+
+/// The response of the agent. An older agent sends no observations.
+#[derive(Serialize, Deserialize)]
+struct Explanation {
+    #[serde(flatten)]
+    why: Why,
+    #[serde(flatten)]
+    observations: ServiceObservations,
+}
+
 fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage(
@@ -69,15 +100,38 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     };
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
-    let mut request = client.agent().why(name);
+    let wants_probe = flags.bool("try");
+    let mut request = raw::read(&client, (ROUTE, name), &[]);
     for tag in flags.list("tag") {
         request = request.option("tag", tag);
     }
-    let why = console.wait(request, "Error explaining the service")?;
-    show(console, as_json, &why, format_instances);
-    if why.known {
-        return Ok(());
+    if wants_probe {
+        request = request.option("try", "true");
     }
+    let context = "Error explaining the service";
+    let explanation: Explanation = serde_json::from_value(console.wait(request, context)?)
+        .map_err(|error| Failure::text(format!("{context}: {error}")))?;
+    let datacenter = flags.given("datacenter");
+    show(console, as_json, &explanation, |explanation| {
+        format_explanation(explanation, datacenter)
+    });
+
+    let Explanation { why, observations } = explanation;
+    if !why.known {
+        return Err(unknown_service(name, &why));
+    }
+    if wants_probe && observations.probe.is_empty() {
+        return Err(Failure::text(
+            "The agent runs an older version, which cannot send a probe. Ask an upgraded agent",
+        ));
+    }
+    if observations.probe.iter().any(|step| step.failure.is_some()) {
+        return Err(Failure::code(EXIT_PROBE_FAILED));
+    }
+    Ok(())
+}
+
+fn unknown_service(name: &str, why: &Why) -> Failure {
     let hint = match (&why.removed, why.nearest.as_slice()) {
         (Some(WhyRemoval { id, check_id, ago }), _) => format!(
             ". The agent removed {id} {} ago, because its check {check_id} was critical for longer \
@@ -87,7 +141,7 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         (None, []) => String::new(),
         (None, names) => format!("; did you mean {}?", names.join(" or ")),
     };
-    Err(Failure::text(format!("No service {name:?} is known{hint}")))
+    Failure::text(format!("No service {name:?} is known{hint}"))
 }
 
 /// A load balancer, with its instances indexed by node name and service id.
@@ -111,27 +165,54 @@ impl<'a> IndexedBalancer<'a> {
     }
 }
 
-fn format_instances(why: &Why) -> String {
+/// `datacenter` is the one that the command line names, if any.
+fn format_explanation(explanation: &Explanation, datacenter: Option<&str>) -> String {
+    let Explanation { why, observations } = explanation;
     let balancers: Vec<_> = why.balancers.iter().map(IndexedBalancer::new).collect();
-    let blocks: Vec<String> = why
-        .instances
+    let stale_instances: HashMap<_, _> = observations
+        .stale_instances
         .iter()
-        .map(|instance| format_instance(instance, &balancers))
+        .map(|stale| ((&stale.node, &stale.id), stale))
         .collect();
+    let mut blocks = Vec::new();
+    for instance in &why.instances {
+        let stale = stale_instances
+            .get(&(&instance.node, &instance.id))
+            .copied();
+        blocks.push(format_instance(instance, stale, &balancers, datacenter));
+    }
+    blocks.extend(observations.activity.as_ref().and_then(format_requests));
+    if !observations.probe.is_empty() {
+        blocks.push(format_probe(&observations.probe));
+    }
     blocks.join("\n")
 }
 
 /// Formats the paragraph that `why service` prints for one service instance. It shows the
 /// instance's address, its health checks, and whether health queries, DNS and each load balancer
-/// include the instance.
-fn format_instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String {
+/// include the instance. `stale` is set if the instance's agent cannot update the catalog.
+fn format_instance(
+    instance: &WhyInstance,
+    stale: Option<&StaleInstance>,
+    balancers: &[IndexedBalancer<'_>],
+    datacenter: Option<&str>,
+) -> String {
     let mut lines = vec![format!(
         "{} on {}, {}:{}",
         instance.id, instance.node, instance.address, instance.port
     )];
+    // This note gets the first line, because it puts all the others in doubt.
+    let stale_note = stale.map(StaleInstance::note);
+    if let Some(note) = &stale_note {
+        lines.push(format!("  catalog: {note}"));
+    }
     for (label, eligibility) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
-        lines.push(format!("  {label} {}", in_or_out(eligibility)));
-        for note in &eligibility.notes {
+        lines.push(format!(
+            "  {label} {}",
+            in_or_out(eligibility, stale.is_some())
+        ));
+        let notes = eligibility.notes.iter();
+        for note in notes.filter(|note| Some(*note) != stale_note.as_ref()) {
             lines.push(format!("           but {note}"));
         }
     }
@@ -142,9 +223,14 @@ fn format_instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) ->
         lines.push(balancer_line(instance, balancer));
     }
     for check in &instance.checks {
-        lines.extend(check_lines(check));
+        lines.extend(check_lines(check, &instance.node, datacenter));
     }
-    // Escape control characters, so that text from checks, agents or operators cannot add lines.
+    escaped_lines(&lines)
+}
+
+/// Joins lines, and escapes their control characters, so that text from checks, agents or operators
+/// cannot add lines.
+fn escaped_lines(lines: &[String]) -> String {
     lines
         .iter()
         .map(|line| format!("{}\n", visible::line(line)))
@@ -189,16 +275,25 @@ fn request_statistics(instance: &BalancedInstance) -> String {
     format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
 }
 
-fn in_or_out(eligibility: &WhyEligibility) -> String {
+/// `is_stale` is true if the instance's agent cannot update the catalog.
+fn in_or_out(eligibility: &WhyEligibility, is_stale: bool) -> String {
     if eligibility.r#in {
         return "in".to_owned();
     }
-    let reasons: Vec<String> = eligibility.reasons.iter().map(reason_text).collect();
+    let reasons: Vec<String> = eligibility
+        .reasons
+        .iter()
+        .map(|reason| reason_text(reason, is_stale))
+        .collect();
     format!("out: {}", reasons.join("; "))
 }
 
-fn reason_text(reason: &Reason) -> String {
+fn reason_text(reason: &Reason, is_stale: bool) -> String {
     match reason {
+        Reason::ServiceCheck { check_id, status } if is_stale => {
+            format!("the catalog is out of date, and still has check {check_id} as {status}")
+        }
+        Reason::NotInCatalog if is_stale => "the agent cannot write it to the catalog".to_owned(),
         Reason::NodeMaintenance { notes } => format!("its node is in maintenance ({notes})"),
         Reason::ServiceMaintenance { notes } => format!("it is in maintenance ({notes})"),
         Reason::NodeCheck { check_id, status } => {
@@ -212,7 +307,7 @@ fn reason_text(reason: &Reason) -> String {
 }
 
 /// Formats a check: its status, the first line of its output, and its recent runs.
-fn check_lines(check: &WhyCheck) -> Vec<String> {
+fn check_lines(check: &WhyCheck, node: &str, datacenter: Option<&str>) -> Vec<String> {
     let scope = if check.service_id.is_empty() {
         ", of the node"
     } else {
@@ -228,11 +323,12 @@ fn check_lines(check: &WhyCheck) -> Vec<String> {
     // The checks that mark maintenance or a drain have no runs to show, so the output says how to
     // end that state.
     if check.check_id == NODE_MAINTENANCE_CHECK {
-        lines.push("    to end it, run `tribune maint -disable`".to_owned());
+        lines.push(how_to_end_maintenance(node, None, datacenter));
     } else if check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
-        let service = &check.service_id;
-        lines.push(format!(
-            "    to end it, run `tribune maint -disable -service={service}`"
+        lines.push(how_to_end_maintenance(
+            node,
+            Some(&check.service_id),
+            datacenter,
         ));
     } else if check.check_id.starts_with(SERVICE_DRAIN_CHECK) {
         lines.push(
@@ -249,6 +345,23 @@ fn check_lines(check: &WhyCheck) -> Vec<String> {
         }
     }
     lines
+}
+
+/// Returns the line with the command that ends maintenance. The command names the node, so that it
+/// has the same effect on every machine of the datacenter.
+fn how_to_end_maintenance(
+    node: &str,
+    service_id: Option<&str>,
+    datacenter: Option<&str>,
+) -> String {
+    let mut command = format!("tribune maint -disable -node={}", shell_word(node));
+    if let Some(id) = service_id {
+        command += &format!(" -service={}", shell_word(id));
+    }
+    match datacenter {
+        Some(name) => format!("    to end it, run `{command}` on any machine in {name}"),
+        None => format!("    to end it, run `{command}`"),
+    }
 }
 
 /// Summarizes the recent and the upcoming runs of a check in one line.
@@ -344,7 +457,7 @@ mod tests {
                 runs: Some(runs),
                 ..WhyCheck::default()
             };
-            check_lines(&check).pop().unwrap()
+            check_lines(&check, "c 1", None).pop().unwrap()
         };
         let maintenance = shown(
             "_service_maintenance:web1",
@@ -353,10 +466,13 @@ mod tests {
         );
         assert_eq!(
             maintenance,
-            "    to end it, run `tribune maint -disable -service=web1`"
+            "    to end it, run `tribune maint -disable -node='c 1' -service=web1`"
         );
         let maintenance = shown("_node_maintenance", "maintenance", WhyRuns::default());
-        assert_eq!(maintenance, "    to end it, run `tribune maint -disable`");
+        assert_eq!(
+            maintenance,
+            "    to end it, run `tribune maint -disable -node='c 1'`"
+        );
         let for_a_century = WhyRuns {
             expires_in: GoDuration::from_secs(876_000 * 60 * 60),
             ..WhyRuns::default()
@@ -383,6 +499,37 @@ mod tests {
             shown("c", "tcp", once),
             "    has not run yet, failed once, changed once"
         );
+    }
+
+    #[test]
+    fn an_agent_that_cannot_update_the_catalog_is_shown_as_the_cause() {
+        let stale = StaleInstance {
+            failure: tribune_outcomes::Failure::new(Default::default(), &"ACL not found"),
+            ..StaleInstance::default()
+        };
+        let failing = Reason::ServiceCheck {
+            check_id: "c".into(),
+            status: "critical".into(),
+        };
+        let instance = WhyInstance {
+            passing: WhyEligibility {
+                r#in: false,
+                reasons: vec![failing],
+                notes: vec![stale.note()],
+            },
+            dns: WhyEligibility {
+                reasons: vec![Reason::NotInCatalog],
+                ..WhyEligibility::default()
+            },
+            ..WhyInstance::default()
+        };
+        let shown = format_instance(&instance, Some(&stale), &[], None);
+        let expected = [
+            "  catalog: its agent cannot update the catalog: ACL not found",
+            "  passing: out: the catalog is out of date, and still has check c as critical",
+            "  DNS:     out: the agent cannot write it to the catalog",
+        ];
+        assert_eq!(shown.lines().skip(1).collect::<Vec<_>>(), expected);
     }
 
     #[test]
@@ -431,7 +578,7 @@ mod tests {
             }],
             ..WhyInstance::default()
         };
-        let shown = format_instance(&explained, &[IndexedBalancer::new(&balancer)]);
+        let shown = format_instance(&explained, None, &[IndexedBalancer::new(&balancer)], None);
         let expected = "web1 on n, 127.0.0.1:80\n  passing: out: check c is critical\n  \
             DNS:     in\n           but its name has a dash\n           \
             with weight 0, which clients that use weights avoid\n  \

@@ -11,6 +11,7 @@ use tribune_api::json::is_default;
 use tribune_api::listing::Health;
 use tribune_api::why::{Why, WhyInstance, WhyRemoval};
 use tribune_dns::locality;
+use tribune_outcomes::ServiceObservations;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, Weights};
 use tribune_state::paged_lists::{Sidecars, instance_health, is_alias};
 
@@ -37,6 +38,8 @@ pub(super) struct DetailedWhy {
     /// True if the request asked for sidecars, but no server was available to list them.
     #[serde(skip_serializing_if = "is_default")]
     pub sidecars_unknown: bool,
+    #[serde(flatten)]
+    pub observations: ServiceObservations,
 }
 
 #[derive(Serialize)]
@@ -105,6 +108,7 @@ impl DetailedWhy {
             total: why.total,
             balancers: why.balancers,
             sidecars_unknown: false,
+            observations: ServiceObservations::default(),
         }
     }
 }

@@ -12,8 +12,8 @@ use tribune_state::acl::{Caller, Permissions, Resource};
 use tribune_state::catalog::Instance;
 
 const HOW_TO_SET_A_TOKEN: &str = "Create a token with `tribune acl token create \
-    -templated-policy=builtin/dns`, and set it with `tribune acl set-agent-token dns SECRET` or \
-    in acl.tokens.dns";
+    -templated-policy=builtin/dns`, and set it in acl.tokens.dns, or run `tribune acl \
+    set-agent-token dns SECRET` on the machine of";
 
 /// The result of resolving this agent's DNS token.
 pub(super) enum DnsAccess {
@@ -57,8 +57,8 @@ impl DnsAccess {
         }
     }
 
-    /// Adds the effect of access control on `instance` to `dns`.
-    pub fn explain(&self, instance: &Instance, dns: &mut WhyEligibility) {
+    /// Adds the effect of access control on `instance` to `dns`. `own_node` names this agent.
+    pub fn explain(&self, own_node: &str, instance: &Instance, dns: &mut WhyEligibility) {
         let problem = match self {
             DnsAccess::Resolved(permissions) => {
                 let parts = unreadable_parts(permissions, instance);
@@ -78,7 +78,7 @@ impl DnsAccess {
         };
         dns.r#in = false;
         dns.reasons.push(Reason::NotForDns {
-            why: format!("{problem}. {HOW_TO_SET_A_TOKEN}"),
+            why: format!("{problem}. {HOW_TO_SET_A_TOKEN} {own_node}"),
         });
     }
 }

@@ -5,9 +5,12 @@
 //! adds what only this agent knows: its *unsynced* instances, which are registered here but not in
 //! the catalog yet, the recent runs of its checks, and its load balancers. With `?fold`, each
 //! instance is shown together with its sidecar proxy, found among the service's mesh endpoints.
+//! Last, it adds what has really happened to requests, and with `?try` the result of a probe.
 
 mod details;
 mod dns_access;
+mod observed;
+mod probe;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,8 +20,8 @@ use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
 use tribune_api::{messages, suggestions};
 use tribune_auth::missing_tokens;
-use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
+use tribune_cluster::{Consistency, Read};
 use tribune_dns::names::NameProblem;
 use tribune_dns::{locality, names, zone_distance};
 use tribune_http_api::meta::Meta;
@@ -63,6 +66,10 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .into_iter()
         .filter(|tag| !tag.is_empty())
         .collect();
+    let wants_probe = call.params.is_on("try");
+    if wants_probe {
+        check_probe(&api, &call, &tags).await?;
+    }
     let with_sidecars = call.params.is_on("fold");
     let ServiceRows {
         in_catalog,
@@ -95,7 +102,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         explain_selected(&api, &dns_access, &in_catalog, &selection.in_catalog, &tags);
     for row in &selection.unsynced {
         let mut instance = explain_unsynced(row);
-        dns_access.explain(row, &mut instance.dns);
+        dns_access.explain(own_node, row, &mut instance.dns);
         instances.push(instance);
     }
     if let Some(local) = readable_local {
@@ -122,6 +129,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         keep_listed_instances(&mut balancers, &instances);
     }
 
+    let mut observations =
+        observed::observe(&api, &call.caller, &permissions, &name, &mut instances).await;
+    if wants_probe {
+        let tag = tags.first().map(String::as_str);
+        observations.probe = probe::run(&api, &name, tag).await;
+    }
+
     let why = Why {
         service: name,
         known,
@@ -134,6 +148,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let mut why = DetailedWhy::new(why, &rows, sidecars);
     why.sidecars_unknown = sidecars_unknown;
+    why.observations = observations;
     let meta = Meta {
         effective: Some(options.read.consistency),
         ..meta
@@ -143,6 +158,24 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         reservation,
         ..reply
     }))
+}
+
+/// Checks that the request may ask for a probe. A probe makes this agent open connections, and
+/// shows what DNS returns rather than what the caller may read, so it needs `agent:read`.
+async fn check_probe(api: &Api, call: &Call, tags: &[String]) -> Result<(), HttpError> {
+    if tags.len() > 1 {
+        let text = "a probe takes at most one tag, because a DNS name has only one";
+        return Err(HttpError::bad(text));
+    }
+    // Even for a service in another datacenter, this agent's own datacenter decides who may use it.
+    let home = match &api.membership.federation {
+        Some(federation) => federation.cluster(federation.home()).await?,
+        None => api.cluster.clone(),
+    };
+    let permissions = home
+        .permissions(call.caller.clone(), Consistency::Stale)
+        .await?;
+    Ok(permissions.require(Resource::Agent.read(&api.config.node.name))?)
 }
 
 /// Explains each instance in `selected`, in the same order. Some DNS rules also depend on the
@@ -160,7 +193,7 @@ fn explain_selected(
         .map(|entry| explain_instance(entry, tags, only_passing))
         .collect();
     for (entry, instance) in selected.iter().zip(&mut explained) {
-        dns_access.explain(entry, &mut instance.dns);
+        dns_access.explain(&api.config.node.name, entry, &mut instance.dns);
     }
     // DNS applies the remaining rules only to the instances that its token may read.
     let readable: Vec<&Instance> = in_catalog

@@ -1,0 +1,186 @@
+//! Corrects the explanation of a service with what agents have observed. The catalog says what
+//! should happen, but DNS may fail anyway, and an agent may be unable to update the catalog.
+//!
+//! Invariant: the caller sees only the errors that `/v1/status/activity` would show it. Of this
+//! agent's other failures, it learns only that they exist.
+
+use tribune_api::why::{Reason, WhyInstance};
+use tribune_http_api::outcome_reports::own_reporter;
+use tribune_http_api::{Api, access};
+use tribune_outcomes::{
+    Activity, ActivityList, ActivityReport, Cause, Failure, Part, ServiceObservations,
+    StaleInstance,
+};
+use tribune_state::{Caller, Permissions};
+
+use crate::status::activity::gather;
+
+/// Limits the nodes that a note names.
+const NAMED_NODES_MAX: usize = 3;
+const HIDDEN_ERROR: &str = "`tribune status` shows the error to a token with operator:read";
+
+/// An activity that keeps failing.
+struct Trouble {
+    node: String,
+    /// True if it is an activity of this agent. Another agent may have the same node name.
+    is_own: bool,
+    activity: Activity,
+    failure: Failure,
+}
+
+impl Trouble {
+    fn of(node: &str, is_own: bool, row: &ActivityReport) -> Option<Trouble> {
+        let last = row.last_failure.as_ref().filter(|_| row.is_failing())?;
+        Some(Trouble {
+            node: node.to_owned(),
+            is_own,
+            activity: row.activity.clone(),
+            failure: last.failure.clone(),
+        })
+    }
+
+    fn is_of_service(&self, service: &str) -> bool {
+        self.activity.service.eq_ignore_ascii_case(service)
+    }
+}
+
+/// Returns what has recently happened to `service`, and adds a note to each of its `instances`
+/// whose verdict would otherwise contradict that.
+pub(super) async fn observe(
+    api: &Api,
+    caller: &Caller,
+    permissions: &Permissions,
+    service: &str,
+    instances: &mut [WhyInstance],
+) -> ServiceObservations {
+    let is_blocked = access::refuse_blocked(api, "/v1/status/activity").is_err();
+    let mut activity = if is_blocked {
+        ActivityList::default()
+    } else {
+        gather(api, caller, permissions, None).await
+    };
+    let troubles = troubles(api, &activity);
+    let dns_note = dns_note(api, &troubles, service);
+
+    let mut stale_instances = Vec::new();
+    for instance in instances {
+        if instance.dns.r#in {
+            instance.dns.notes.extend(dns_note.clone());
+        }
+        if let Some(trouble) = why_stale(&troubles, service, instance) {
+            let stale = StaleInstance {
+                node: instance.node.clone(),
+                id: instance.id.clone(),
+                failure: trouble.failure.clone(),
+            };
+            instance.passing.notes.push(stale.note());
+            stale_instances.push(stale);
+        }
+    }
+
+    activity.keep_service(service);
+    ServiceObservations {
+        activity: (!activity.reports.is_empty()).then_some(activity),
+        stale_instances,
+        probe: Vec::new(),
+    }
+}
+
+/// Lists the failing activities, with those of this agent first.
+fn troubles(api: &Api, visible: &ActivityList) -> Vec<Trouble> {
+    let own = own_reporter(api);
+    let mut troubles = Vec::new();
+    let mut of_others = Vec::new();
+    for known in visible.reports.iter().filter(|known| !known.is_silent) {
+        let reporter = &known.report.reporter;
+        let is_own = *reporter == own;
+        let rows = known.report.failing();
+        let found = rows.filter_map(|row| Trouble::of(&reporter.node, is_own, row));
+        if is_own {
+            troubles.extend(found);
+        } else {
+            of_others.extend(found);
+        }
+    }
+
+    // Failures of the whole agent are visible only to operators, but they affect the service too.
+    for row in api.monitoring.outcomes.activities() {
+        let is_listed = |known: &Trouble| known.activity == row.activity;
+        if row.activity.service.is_empty()
+            && let Some(mut trouble) = Trouble::of(&own.node, true, &row)
+            && !troubles.iter().any(is_listed)
+            && (!api.membership.is_remote || is_about_dns(api, &trouble))
+        {
+            HIDDEN_ERROR.clone_into(&mut trouble.failure.error);
+            troubles.push(trouble);
+        }
+    }
+    troubles.append(&mut of_others);
+    troubles
+}
+
+/// True if this agent cannot answer any DNS question about the datacenter of `api`.
+fn is_about_dns(api: &Api, trouble: &Trouble) -> bool {
+    let activity = &trouble.activity;
+    let mut ports = api.config.network.dns.iter();
+    let is_dead_port =
+        activity.part == Part::Listener && ports.any(|port| port.to_string() == activity.name);
+    let is_dead_link = *activity == tribune_dns::lookups_in(&api.config.node.datacenter);
+    trouble.is_own && (is_dead_port || is_dead_link)
+}
+
+/// Describes where the DNS lookups of `service` fail, if they do anywhere.
+fn dns_note(api: &Api, troubles: &[Trouble], service: &str) -> Option<String> {
+    let mut failing = troubles.iter().filter(|trouble| {
+        let is_of_lookups = trouble.activity.part == Part::Dns && trouble.is_of_service(service);
+        is_of_lookups || is_about_dns(api, trouble)
+    });
+    let first = failing.next()?;
+    let mut nodes = vec![first.node.as_str()];
+    nodes.extend(failing.map(|trouble| trouble.node.as_str()));
+    nodes.dedup();
+    let unnamed = nodes.len().saturating_sub(NAMED_NODES_MAX);
+    nodes.truncate(NAMED_NODES_MAX);
+    let mut places = nodes.join(", ");
+    if unnamed > 0 {
+        places += &format!(" and {unnamed} more");
+    }
+    Some(format!(
+        "real lookups fail on {places}: {}",
+        first.failure.error
+    ))
+}
+
+/// Finds the failure that keeps the agent of `instance` from updating it in the catalog.
+fn why_stale<'a>(
+    troubles: &'a [Trouble],
+    service: &str,
+    instance: &WhyInstance,
+) -> Option<&'a Trouble> {
+    let is_unsynced = instance.passing.reasons.contains(&Reason::NotInCatalog);
+    let applies = |trouble: &&Trouble| {
+        let is_of_agent = if is_unsynced {
+            trouble.is_own
+        } else {
+            // The catalog's instances belong to the agent that has kept the name.
+            trouble.node.eq_ignore_ascii_case(&instance.node)
+                && trouble.failure.cause != Cause::NameTaken
+        };
+        is_of_agent && stops_updates(trouble, service, is_unsynced)
+    };
+    // A failure that names the service is the most precise one.
+    let candidates = troubles.iter().filter(applies);
+    candidates.min_by_key(|trouble| trouble.activity.service.is_empty())
+}
+
+fn stops_updates(trouble: &Trouble, service: &str, is_unsynced: bool) -> bool {
+    match trouble.activity.part {
+        // The servers may refuse the agent's own token, and still accept that of a registration. So
+        // a failure of the whole agent explains only an instance that has not arrived.
+        Part::AntiEntropy if trouble.activity.service.is_empty() => is_unsynced,
+        Part::AntiEntropy => trouble.is_of_service(service),
+        Part::Join => is_unsynced,
+        Part::ServerConnection => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,53 @@
+//! What has really happened to a service, which `/v1/agent/why/service/` adds to its explanation of
+//! what should happen.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cause::Failure;
+use crate::list::ActivityList;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceObservations {
+    /// The recent requests and jobs that concern the service, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub activity: Option<ActivityList>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stale_instances: Vec<StaleInstance>,
+    /// The steps of the probe, if the request has asked for one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub probe: Vec<ProbeStep>,
+}
+
+/// An instance whose agent cannot update the catalog, so that the catalog may be wrong about it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StaleInstance {
+    pub node: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub failure: Failure,
+}
+
+impl StaleInstance {
+    /// Returns the note that the instance gets, for clients that do not know this type.
+    pub fn note(&self) -> String {
+        format!(
+            "its agent cannot update the catalog: {}",
+            self.failure.error
+        )
+    }
+}
+
+/// One step of the path that a client takes to a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProbeStep {
+    /// What the agent has tried, such as `connect to 10.0.0.7:8080`.
+    pub action: String,
+    /// What the step has found, unless it has failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub result: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+}
