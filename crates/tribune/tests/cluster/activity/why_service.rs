@@ -1,0 +1,159 @@
+//! `why service` next to real requests, and its probe.
+
+use std::net::{SocketAddr, TcpListener};
+
+use serde_json::json;
+use tribune_testkit::{AgentCommand, wait_until};
+
+use super::{Observer, grant, register_web, secret, with_lookups};
+use crate::support::calls::{CLOSED, await_text, eventually, send};
+use crate::{program, program_path, temp_dir};
+
+/// Runs `why service` for `web`, and returns its exit code and its standard output.
+fn why(http: SocketAddr, token: &str, flags: &[&str]) -> (Option<i32>, String) {
+    let mut command = program(&["why", "service"]);
+    command.args([format!("-http-addr={http}"), format!("-token={token}")]);
+    let output = command.args(flags).arg("web").output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.code(), text)
+}
+
+/// Waits until the output of `why service` contains `expected`, and returns it.
+fn await_why(http: SocketAddr, token: &str, expected: &str) -> String {
+    let mut text = String::new();
+    let waited = wait_until(expected, || {
+        (_, text) = why(http, token, &[]);
+        anyhow::ensure!(text.contains(expected), "{text}");
+        Ok(())
+    });
+    waited.expect("in time");
+    text
+}
+
+#[test]
+fn an_instance_is_not_in_dns_without_a_word_while_another_agent_fails_to_find_it() {
+    let data = temp_dir();
+    let server = AgentCommand::server(program_path(), &data.path().join("server"))
+        .config(CLOSED)
+        .config(r#"acl { tokens { dns = "root" } }"#);
+    let servers = std::slice::from_ref(&server);
+    let client = AgentCommand::client(program_path(), "c1", &data.path().join("c1"), servers)
+        .config(r#"acl { enabled = true tokens { agent = "root" dns = "deleted" } }"#);
+    let [server_agent, _client_agent] = [&server, &client].map(|command| command.start().unwrap());
+    let http = server_agent.http;
+    register_web(http, "root", 80, "passing");
+
+    with_lookups(client.dns(), || {
+        Observer::at(http, "root").await_failure("dns", "token-not-found");
+        let text = await_why(http, "root", "but real lookups fail on c1: ");
+        assert!(text.contains("DNS lookups on c1: "), "{text}");
+        assert!(text.contains("web.service.consul: ACL not found"), "{text}");
+    });
+}
+
+#[test]
+fn the_probe_shows_the_step_that_fails() {
+    let command = AgentCommand::dev(program_path()).config(CLOSED);
+    let agent = command.start().unwrap();
+    let http = agent.http;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    register_web(http, "root", address.port(), "passing");
+    await_why(http, "root", "passing: in");
+    let probe = |expected_code, expected_line: &str| {
+        let (code, text) = why(http, "root", &["-try"]);
+        assert_eq!(code, Some(expected_code), "{text}");
+        assert!(
+            text.lines().last().unwrap().contains(expected_line),
+            "{text}"
+        );
+    };
+
+    probe(
+        2,
+        &format!("FAILED  look up web.service.consul at {}", command.dns()),
+    );
+    eventually(
+        http,
+        "root",
+        "PUT",
+        "/v1/agent/token/dns",
+        r#"{"Token": "root"}"#,
+    );
+    probe(0, &format!("ok      connect to {address}: connected"));
+    drop(listener);
+    probe(
+        2,
+        &format!("FAILED  connect to {address}: Connection refused"),
+    );
+    assert_eq!(why(http, "root", &[]).0, Some(0));
+
+    let reader = grant(http, r#"service "web" { policy = "read" }"#);
+    let refused = send(
+        http,
+        secret(&reader),
+        "GET",
+        "/v1/agent/why/service/web?try",
+        "",
+    )
+    .unwrap();
+    assert_eq!(refused.status, 403);
+    assert!(refused.text().contains("agent:read"));
+}
+
+#[test]
+fn a_deleted_token_is_shown_as_the_cause_of_a_stale_check() {
+    let data = temp_dir();
+    let server = AgentCommand::server(program_path(), &data.path().join("server")).config(CLOSED);
+    let servers = std::slice::from_ref(&server);
+    let client = AgentCommand::client(program_path(), "c1", &data.path().join("c1"), servers)
+        .config(r#"acl { enabled = true tokens { agent = "root" } }"#);
+    let [server_agent, client_agent] = [&server, &client].map(|command| command.start().unwrap());
+    let token = grant(server_agent.http, r#"service "web" { policy = "write" }"#);
+    register_web(client_agent.http, secret(&token), 80, "critical");
+    await_why(
+        server_agent.http,
+        "root",
+        "passing: out: check service:web is critical",
+    );
+
+    let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
+    eventually(server_agent.http, "root", "DELETE", &path, "");
+    let passing = json!({ "Status": "passing" }).to_string();
+    eventually(
+        client_agent.http,
+        "root",
+        "PUT",
+        "/v1/agent/check/update/service:web",
+        &passing,
+    );
+    for http in [server_agent.http, client_agent.http] {
+        let text = await_why(http, "root", "catalog: its agent cannot update the catalog");
+        assert!(text.contains("ACL not found"), "{text}");
+        assert!(
+            text.contains("passing: out: the catalog is out of date"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_taken_node_name_is_shown_as_the_cause_of_a_missing_instance() {
+    let data = temp_dir();
+    let server = AgentCommand::server(program_path(), &data.path().join("server"));
+    let client = |folder: &str| {
+        let servers = std::slice::from_ref(&server);
+        AgentCommand::client(program_path(), "twin", &data.path().join(folder), servers)
+    };
+    let server_agent = server.start().unwrap();
+    let _first = client("first").start().unwrap();
+    await_text(server_agent.http, "", "/v1/catalog/nodes", "twin");
+    let clone = client("clone").spawn().unwrap();
+    register_web(clone.http, "", 80, "passing");
+
+    let text = await_why(clone.http, "", "same node name");
+    assert!(
+        text.contains("out: the agent cannot write it to the catalog"),
+        "{text}"
+    );
+}
