@@ -20,7 +20,7 @@ mod report;
 mod schedule;
 mod service_observations;
 
-pub use self::activity::{Activity, Part};
+pub use self::activity::{Activity, ISSUED_CERTIFICATE, Part};
 pub use self::board::{Board, KnownReport};
 pub use self::cause::{Cause, Failure, TokenUse};
 pub use self::list::ActivityList;
