@@ -98,6 +98,12 @@ pub async fn send_with(
     .await
 }
 
+/// Sends a `PUT` request whose response has no body, and returns the agent's warning about it.
+pub fn put(client: &Client, route: &str, body: impl Into<Bytes>) -> Write<Option<String>> {
+    let call = Call::new("PUT", route, "").with_body(body);
+    Write::new(&client.0, call, |reply| Ok(reply.success()?.warning))
+}
+
 /// Sends a `GET` request and streams its response, which may be endless.
 pub async fn stream(
     client: &Client,

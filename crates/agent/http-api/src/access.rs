@@ -16,6 +16,7 @@ use std::time::Duration;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, StatusCode};
 use tribune_api::acl::REASON_HEADER;
+use tribune_api::agent::WARNING_HEADER;
 use tribune_cluster::Consistency;
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
@@ -270,7 +271,7 @@ fn with_reason(reply: Reply, missing: &MissingPermission) -> Reply {
 
 /// Adds a warning header, for a request that succeeded but may not do what its sender intended.
 pub fn with_warning(reply: Reply, text: &str) -> Reply {
-    reply.with_text(HeaderName::from_static("x-tribune-warning"), &ascii(text))
+    reply.with_text(HeaderName::from_static(WARNING_HEADER), &ascii(text))
 }
 
 /// Makes a string fit for a header: truncates it, and escapes all but printable ASCII characters.

@@ -9,6 +9,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_client::api::agent::CheckDefinition;
 use tribune_client::api::duration::GoDuration;
 use tribune_client::api::service::{ServiceAddress, ServiceDefinition};
+use tribune_client::raw;
 use tribune_config::{AgentArgs, Machine, services};
 
 pub const COMMAND: Command = Command {
@@ -246,9 +247,12 @@ fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for service in &services {
         let name = service.name();
         // The JSON is sent as it is, because decoding it into one of our types could drop fields.
-        let request = client.put("/v1/agent/service/register", service.0.to_string());
-        console.wait(request, &format!("Error registering service {name:?}"))?;
+        let request = raw::put(&client, "/v1/agent/service/register", service.0.to_string());
+        let warning = console.wait(request, &format!("Error registering service {name:?}"))?;
         console.line(&format!("Registered service: {name}"));
+        if let Some(warning) = warning {
+            console.notice(&format!("Warning: {warning}"));
+        }
     }
     Ok(())
 }

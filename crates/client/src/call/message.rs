@@ -102,6 +102,8 @@ pub(crate) struct Reply {
     pub(crate) meta: Meta,
     /// The configuration keys that need a restart. Only the response to a reload lists any.
     pub(crate) restart_keys: Vec<String>,
+    /// The agent's warning about a request that has succeeded.
+    pub(crate) warning: Option<String>,
 }
 
 impl Reply {

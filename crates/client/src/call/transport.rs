@@ -19,7 +19,7 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AG
 use hyper::{Request, Response, StatusCode};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
-use tribune_api::agent::RESTART_KEYS_HEADER;
+use tribune_api::agent::{RESTART_KEYS_HEADER, WARNING_HEADER};
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 
 use super::message::{Call, Meta, Reply};
@@ -274,12 +274,14 @@ impl Transport {
         let status = response.status().as_u16();
         let meta = parse_meta(response.headers());
         let restart_keys = parse_list(response.headers(), RESTART_KEYS_HEADER);
+        let warning = header_text(response.headers(), WARNING_HEADER).map(str::to_owned);
         Ok(Reply {
             status,
             path: call.path.clone(),
             body: response.into_body(),
             meta,
             restart_keys,
+            warning,
         })
     }
 
@@ -352,7 +354,7 @@ fn path_has_param(path: &str, name: &str) -> bool {
 
 /// Reads the response headers that describe a query's result, such as its index.
 fn parse_meta(headers: &HeaderMap) -> Meta {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let text = |name: &str| header_text(headers, name);
     let number = |name: &str| text(name).and_then(|value| value.parse().ok()).unwrap_or(0);
     Meta {
         index: number("X-Consul-Index"),
@@ -365,7 +367,11 @@ fn parse_meta(headers: &HeaderMap) -> Meta {
 
 /// Returns the comma-separated items of a header. The list is empty if the header is missing.
 fn parse_list(headers: &HeaderMap, name: &str) -> Vec<String> {
-    let text = headers.get(name).and_then(|value| value.to_str().ok());
-    text.map(|items| items.split(',').map(str::to_owned).collect())
+    header_text(headers, name)
+        .map(|items| items.split(',').map(str::to_owned).collect())
         .unwrap_or_default()
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
 }

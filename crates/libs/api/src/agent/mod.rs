@@ -22,6 +22,9 @@ pub use crate::service::{AgentService, ServiceDefinition};
 /// only after a restart, separated by commas. The header is absent if there are none.
 pub const RESTART_KEYS_HEADER: &str = "x-tribune-restart-keys";
 
+/// The header with which a response warns that the request may not do what its sender intended.
+pub const WARNING_HEADER: &str = "x-tribune-warning";
+
 /// `agent/health/service/id|name`: a service with the aggregated status of its checks.
 ///
 /// Source: Consul's behaviour, as recorded in transcripts/agent/service.txt.

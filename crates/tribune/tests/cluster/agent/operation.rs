@@ -102,6 +102,29 @@ fn a_reload_applies_a_valid_file_and_ignores_an_invalid_one() {
     });
 }
 
+#[test]
+fn register_prints_the_warning_of_the_agent() {
+    let folder = Folder::new();
+    folder.write("");
+    let agent = folder.start();
+    let path = folder.path("web.definition.json");
+    let service = r#"{"service": {"name": "web", "check": {"ttl": "1h", "shell": "/bin/sh"}}}"#;
+    std::fs::write(&path, service).unwrap();
+
+    let mut command = tribune_testkit::command(&program_path());
+    command.args([
+        "services",
+        "register",
+        &format!("-http-addr={}", agent.http),
+    ]);
+    let output = command.arg(path).output().expect("it runs");
+    assert_eq!(output.stdout, b"Registered service: web\n", "{output:?}");
+    let errors = String::from_utf8_lossy(&output.stderr).to_lowercase();
+    assert!(errors.starts_with("warning: "), "{errors}");
+    assert!(errors.contains("shell"), "{errors}");
+    stop(agent);
+}
+
 /// Runs the `reload` command of the program at `path`, which must succeed with Consul's output.
 /// Returns what the command prints to standard error.
 fn reload_warnings(path: &Path, agent: &Agent) -> String {
