@@ -1,5 +1,5 @@
 //! Sends reports of outcomes to the leader: the agent's own, and those that it passes on for a
-//! balancer. See ADR 44.
+//! balancer. See ADR 45.
 
 use tribune_cluster::{ClusterError, OutcomeReport, Signal, SignalOutcome};
 use tribune_outcomes::{Report, Reporter, ReporterKind};

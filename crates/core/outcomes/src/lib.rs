@@ -1,5 +1,5 @@
 //! What happened to real requests and background jobs, in one form for every part of Tribune. The
-//! diagnosis starts from these outcomes. See ADR 44.
+//! diagnosis starts from these outcomes. See ADR 45.
 //!
 //! An [`Activity`] is one thing that a part does, such as answering DNS lookups for one service.
 //! Its [`Record`] decides whether it is failing. A process sends a [`Report`] of its failing

@@ -1,4 +1,4 @@
-//! The interface through which every part of Tribune reports its outcomes. See ADR 44.
+//! The interface through which every part of Tribune reports its outcomes. See ADR 45.
 //!
 //! A part asks [`Outcomes`] for a [`Tracker`] of each [`Activity`], and calls `succeeded` or
 //! `failed` after each attempt. That is all: [`keep_reporting`] tells the servers about failures

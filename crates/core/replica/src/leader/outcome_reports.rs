@@ -1,5 +1,5 @@
 //! Holds the last report of outcomes from each agent and balancer, until the servers have fetched
-//! it for their diagnosis. The leader does not decode the reports. See ADR 44.
+//! it for their diagnosis. The leader does not decode the reports. See ADR 45.
 
 use std::time::Duration;
 
