@@ -12,6 +12,8 @@
 mod all_datacenters;
 mod lookup;
 pub mod names;
+mod outcomes;
+pub mod probe;
 mod question;
 mod record_finder;
 mod record_sets;
@@ -25,11 +27,13 @@ mod wire;
 
 use std::net::IpAddr;
 
+use tracing::debug;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
 
 use self::lookup::LookupResult;
+pub use self::outcomes::lookups_in;
 pub use self::record_finder::zones::{distance as zone_distance, locality};
 use self::record_sets::RecordSets;
 pub use self::recursors::{Forward, Forwarder};
@@ -126,6 +130,13 @@ fn respond(
     if let Some(cache) = &mut record_cache
         && let Some(bytes) = cache.answer(&request, limits, source, shuffler)
     {
+        debug!(
+            request = %request.label(source.client),
+            name = %request.name,
+            qtype,
+            token = source.token_origin(),
+            "answered a DNS question from the cache of answers"
+        );
         return (Some(qtype), Response::Answer(bytes));
     }
 

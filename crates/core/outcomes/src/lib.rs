@@ -18,8 +18,9 @@ mod list;
 mod record;
 mod report;
 mod schedule;
+mod service_observations;
 
-pub use self::activity::{Activity, Part};
+pub use self::activity::{Activity, ISSUED_CERTIFICATE, Part};
 pub use self::board::{Board, KnownReport};
 pub use self::cause::{Cause, Failure, TokenUse};
 pub use self::list::ActivityList;
@@ -28,3 +29,4 @@ pub use self::report::{
     ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, Report, Reporter, ReporterKind,
 };
 pub use self::schedule::{REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
+pub use self::service_observations::{ProbeStep, ServiceObservations, StaleInstance};
