@@ -16,7 +16,8 @@ use tribune_state::acl::Resource::*;
 use crate::agent::services_and_checks as local;
 use crate::{
     acl, agent, any_node, catalog, coordinate, event, feed, health, internal_ui as internal, kv,
-    list, mesh, openapi, operator, prepared_query, session, status, txn, unsupported,
+    list, load_balancers, mesh, openapi, operator, prepared_query, session, status, txn,
+    unsupported,
 };
 
 /// Turns a handler function, or the name of an unsupported feature, into a function pointer. The
@@ -123,6 +124,11 @@ routes! {
     "/v1/status/ready" Quick [GET: Open => status::ready],
     "/v1/status/problems" Quick [GET: Rows(Service) => status::problems::list],
     "/v1/status/activity" Quick [GET: Rows(Service) => status::activity::list],
+    "/v1/status/mutes" Quick [GET: Needs(Operator, Read) => status::mutes::list],
+    "/v1/status/mute" Quick [
+        PUT: Needs(Operator, Write) => status::mutes::set,
+        DELETE: Needs(Operator, Write) => status::mutes::end
+    ],
     "/v1/feed" Long [GET: Rows(Service) => feed::stream],
     "/v1/list/services" Long [GET: Rows(Service) => list::services],
     "/v1/list/known-services" Long [GET: Rows(Service) => list::known_services],
@@ -136,6 +142,8 @@ routes! {
     "/v1/node/deregister/" Quick [PUT: Named(&[Service], Write) => any_node::deregister],
     "/v1/node/runs/" Quick [GET: Named(&[Node], Read) => any_node::runs],
     "/v1/node/load-balancers/" Quick [GET: OfPath(Agent, Read) => any_node::load_balancers],
+    "/v1/load-balancers/routes" Long [GET: Rows(Agent) => load_balancers::routes],
+    "/v1/load-balancers/why-url" Long [GET: Rows(Agent) => load_balancers::why_url],
     "/v1/event/fire/" Quick [PUT: OfPath(Event, Write) => event::fire],
     "/v1/event/list" Quick [GET: Rows(Event) => event::list],
     "/v1/catalog/register" Quick [PUT: Named(&[Service, Node], Write) => catalog::register],
@@ -366,6 +374,9 @@ routes! {
     "/v1/agent/xds" Quick [GET: Needs(Agent, Read) => mesh::proxy::xds_clients],
     "/v1/agent/load-balancers" Long [GET: Needs(Agent, Read) => agent::load_balancers],
     "/v1/agent/load-balancers/routes" Long [GET: Needs(Agent, Read) => agent::balancer_routes],
+    // A balancer needs no permission to write in order to work, so it needs none to report.
+    "/v1/agent/load-balancers/report" Quick [PUT: Needs(Node, Read) => load_balancers::report],
+    "/v1/agent/load-balancers/answer/" Long [PUT: Needs(Node, Read) => load_balancers::answer],
     "/v1/agent/services" Long [GET: Rows(Service) => local::services],
     "/v1/agent/service/" Quick [GET: Named(&[Service], Read) => local::service],
     "/v1/agent/checks" Long [GET: Rows(Service) => local::checks],

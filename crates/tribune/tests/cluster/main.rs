@@ -13,6 +13,7 @@
 )]
 
 mod access_control;
+mod activity;
 mod agent;
 mod backups;
 mod client_agents;

@@ -33,7 +33,7 @@ const COMMON: [&str; 14] = [
 /// is deleted.
 const IGNORED_BY_DELETE: [&str; 6] = ["flags", "keys", "index", "acquire", "release", "raw"];
 /// The path prefixes of the routes that Tribune adds to Consul's API.
-const OWN_ROUTES: [&str; 15] = [
+const OWN_ROUTES: [&str; 16] = [
     "/v1/kv-",
     "/v1/dry-run/",
     "/v1/snapshot/",
@@ -49,6 +49,7 @@ const OWN_ROUTES: [&str; 15] = [
     "/v1/operator/copies",
     "/v1/operator/datacenter",
     "/v1/operator/promote/",
+    "/v1/status/mute",
 ];
 /// The boolean query parameters that come from Consul's API. On an endpoint that only Tribune has,
 /// they are removed from the request if their value is false.
@@ -132,6 +133,7 @@ fn known_params(
         }
         "/operator/certificates/rotate" | "/operator/datacenter/" | "/operator/copies" => &[],
         "/operator/promote/" => &["force"],
+        "/status/mute" => &["id"],
         _ => return None,
     };
     Some(known)
