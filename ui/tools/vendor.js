@@ -10,6 +10,7 @@ const MODULES = {
   '@preact/signals-core': ['@preact/signals-core/dist/signals-core.module.js', 'signals-core.js'],
   htm: ['htm/dist/htm.module.js', 'htm.js'],
   '@dagrejs/dagre': ['@dagrejs/dagre/dist/dagre.esm.js', 'dagre.js'],
+  'js-yaml': ['js-yaml/dist/browser/js-yaml.esm.min.mjs', 'yaml.js'],
 };
 /** The file of dagre contains this package too. */
 const CONTAINED = ['@dagrejs/graphlib'];
