@@ -92,45 +92,8 @@ const toBody = (path, body) => (OF_KEYS.test(path) ? toJson(body) : exactJson(bo
 /** @param {string} path */
 export const get = async (path) => (await send('GET', path)).data;
 
-/** @type {import('@preact/signals').Signal<Set<string> | null>} The rights that the token lacks. */
-const missing = signal(settings.hasAcl ? null : new Set());
-
 /** True if access control may have left rows out. Without a token, the agent does not say.
  * @param {Headers} headers */
 export const isPartial = (headers) =>
   headers.has('x-consul-results-filtered-by-acls') ||
   (!token.value && headers.get('x-consul-default-acl-policy') === 'deny');
-
-/** A token may have other rights in another datacenter, which takes one question at a time.
- * @param {{Resource: string, Access: string}[]} body */
-async function authorize(body) {
-  // Without a token, that question would need acl:read.
-  if (!isAway || !token.value) return send('POST', 'internal/acl/authorize', { body });
-  const answers = body.map(async (it) => {
-    const { Allow } = await get(`acl/explain?resource=${it.Resource}&access=${it.Access}`);
-    return { ...it, Allow };
-  });
-  return { data: await Promise.all(answers) };
-}
-
-/** Pages then need not send requests that would be refused. Without an answer, they try all. */
-export async function loadRights(secret = token.value) {
-  const body = ['operator:read', 'agent:read', 'acl:read', 'acl:write'].map((right) => {
-    const [Resource, Access] = right.split(':');
-    return { Resource, Access, Segment: Resource === 'agent' ? settings.node : '' };
-  });
-  missing.value = null;
-  while (secret === token.value) {
-    /** @type {{data?: {Resource: string, Access: string, Allow: boolean}[], status?: number}} */
-    const { data = [], status } = await authorize(body).catch((error) => error);
-    const refused = data.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
-    if (secret === token.value) missing.value = new Set(refused);
-    if (status === undefined || status === 403) return;
-    await new Promise((done) => setTimeout(done, ANSWER_MS_MAX));
-  }
-}
-
-/** Both are false until the rights are known. @param {string} right */
-export const may = (right) => missing.value?.has(right) === false;
-/** @param {string} right */
-export const lacks = (right) => missing.value?.has(right) === true;

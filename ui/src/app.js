@@ -1,5 +1,5 @@
 // The frame of every page: navigation, search, and how current the data is.
-import { loadRights, onlyAtHome, token } from './api.js';
+import { onlyAtHome, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
@@ -9,7 +9,7 @@ import { NowPage } from './now/page.js';
 import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
 import { NodesPage, ServicesPage } from './pages/lists.js';
-import { Account, LoginPage, finishSignOn } from './pages/login.js';
+import { Account, LoginFirst, LoginPage, finishSignOn } from './pages/login.js';
 import { NodePage } from './pages/node.js';
 import { RoutesPage } from './pages/routes.js';
 import { Head, failure } from './parts/basics.js';
@@ -17,6 +17,7 @@ import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { onDemand } from './parts/demand.js';
 import { Dialogs } from './parts/dialog.js';
 import { Help } from './parts/help.js';
+import { loadPagePermissions } from './permissions.js';
 import { isAway, link, param, route, settings, shownDatacenter } from './route.js';
 import { Search } from './search.js';
 import { ServicePage } from './service/page.js';
@@ -161,9 +162,7 @@ function App() {
   const { section, rest } = route.value;
   const main = useRef(/** @type {HTMLElement | null} */ (null));
   const isFirst = useRef(true);
-  useEffect(() => {
-    if (settings.hasAcl) loadRights();
-  }, [token.value]);
+  useEffect(loadPagePermissions, [token.value]);
   useLayoutEffect(() => {
     freshness.value = { at: 0 };
     isPaused.value = false;
@@ -216,7 +215,7 @@ function App() {
     <main ref=${main} tabindex="-1">
       <${Freshness} />
       <${Notices} />
-      ${page()}
+      <${LoginFirst} key=${token.value}>${page()}<//>
     </main>
     <footer>
       <${Help} label=${t('Help for this page')} page=${guideFor(section, rest[0])} />

@@ -7,6 +7,8 @@ import { signal, useEffect, useState } from './lib.js';
 /** The shortest time between two requests for the same data, and for the other data. */
 const PACE_MS = 2000;
 const OTHERS_PACE_MS = 4000;
+/** A refused request is repeated so rarely that the diagnosis does not report the refusals. */
+const REFUSED_PACE_MS = 30_000;
 /** The age of the data is known at least this often. */
 const WAIT = '5s';
 /** A browser has six connections to an agent. With more visible tabs than this, none waits. */
@@ -63,6 +65,7 @@ async function follow(source, isFirst, ends, update, topic) {
   let changed;
   for (let round = 0; !ends.aborted && (round === 0 || !isPaused.peek()); round++) {
     const began = Date.now();
+    let pace = isFirst ? PACE_MS : OTHERS_PACE_MS;
     try {
       const { data, headers } =
         typeof source === 'string'
@@ -83,12 +86,13 @@ async function follow(source, isFirst, ends, update, topic) {
       if (ends.aborted) return;
       if (!(error instanceof ApiError)) throw error;
       more = '';
+      if (error.status === 403) pace = REFUSED_PACE_MS;
       // An outage keeps the old data. A refusal does not.
       const isOutage = !error.status || error.status === 429 || error.status >= 500;
       update(isOutage ? { error } : { error, data: undefined });
       if (isFirst) freshness.value = { at: isOutage ? freshness.peek().at : 0, error };
     }
-    const pause = (isFirst ? PACE_MS : OTHERS_PACE_MS) - (Date.now() - began);
+    const pause = pace - (Date.now() - began);
     await new Promise((done) => setTimeout(done, pause));
     if (!(await changed?.())) changed = undefined;
   }

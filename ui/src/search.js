@@ -1,8 +1,9 @@
 // The search box: services, instances, nodes, keys and sessions, also by what people paste.
-import { may, send } from './api.js';
+import { send } from './api.js';
 import { html, useEffect, useRef, useState } from './lib.js';
 import { failure, state } from './parts/basics.js';
 import { checkedState, withUnchecked } from './parts/checked.js';
+import { may } from './permissions.js';
 import {
   checkLink,
   decode,
@@ -83,7 +84,6 @@ async function find(typed, signal) {
         kind: t('key'),
         name: it.Key,
         href: keyLink(it.Key),
-        note: it.Excerpt,
       }),
       whole.includes('/v1/kv/') ? name : whole,
     ),

@@ -241,6 +241,15 @@ type Rollout = {
 /** Lines that replace those from `from` up to `to` of the old text. */
 type Hunk = { from: number; to: number; lines: string[] };
 
+type AclResource =
+  'acl' | 'agent' | 'intention' | 'key' | 'mesh' | 'node' | 'operator' | 'query' | 'service';
+/** `Segment` is the name of the key, service or node, and empty for a resource without names. */
+type Permission = {
+  Resource: AclResource;
+  Access: 'read' | 'write' | 'write-any';
+  Segment: string;
+};
+
 type AclLink = { ID: string; Name?: string };
 type AuthMethod = {
   Name: string;

@@ -59,8 +59,9 @@ test('lists search and count only what the token may read', async () => {
 });
 
 test('a token stays in the tab, and a refusal names the missing right', async () => {
+  const rules = (policy) => `key_prefix "team/" { policy = "${policy}" }`;
+  const secret = await agent.tokenWith('demoted', rules('write'));
   const page = await open(browser, agent, 'dc1/kv/team/');
-  await page.follow('Log in');
   await page.getByLabel('Token secret').fill(` ${secret} `);
   await page.keyboard.press('Enter');
   await page.follow('a');
@@ -68,6 +69,8 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
   await page.getByLabel('Value').fill('thread');
   await page.press('Review');
   await assertSound(page);
+  const policy = await agent.get('acl/policy/name/demoted');
+  await agent.put(`acl/policy/${policy.ID}`, { ...policy, Rules: rules('read') });
   await page.press('Save');
   await page.sees('lacks permission \'key:write\' on "team/a"');
   await page.sees(/PUT \/v1\/kv\/team\/a.* → 403/);
@@ -227,8 +230,8 @@ for (const way of ['client_secret_basic', 'client_secret_post'])
       { Name: 'sso', DisplayName: 'Our company' },
     ]);
     const page = await open(browser, agent, 'dc1/kv/team/');
-    await page.follow('Log in');
     await page.press('Log in with Our company');
+    await page.press('Show values');
     await page.sees('needle');
     assert.equal(page.url(), `${agent.url}/ui/dc1/kv/team/`);
     const token = await page.evaluate(() => sessionStorage.token);

@@ -69,7 +69,8 @@ test('lists and the search call only what has a check passing', async (t) => {
   await assertState(page.row('probed'), 'passing');
   await assertState(page.row('plain'), 'not checked');
   await assertState(page.row('mixed'), 'not failing');
-  await page.row('mixed').getByText('1 of 2').waitFor();
+  await page.row('mixed').getByText('2 of 2').waitFor();
+  await page.row('plain').getByText('1 of 1').waitFor();
   assert.equal(await page.row('plain').locator('.passing').count(), 0);
   await assertSound(page);
   await page.navigate(`east/services?filter=${encodeURIComponent('Node.Node == n1')}`);
@@ -101,6 +102,7 @@ test('the check of its node does not make an instance passing', async (t) => {
   await page.navigate('east/services/idle');
   await assertState(page.locator('.instance'), 'not checked');
   await page.sees('It has no check of its own');
+  await page.sees('1 of 1 instances pass');
 });
 
 test('a node turns green with its first check, and not while that is unknown', async (t) => {

@@ -160,6 +160,7 @@ test('the editor releases in steps, and a deletion says how long the history sta
 test('pages stay usable after a refusal, and with an older agent', async (t) => {
   const guarded = await (await Agent.start('guarded', { hcl: ACL })).ready();
   const denied = await tab(t, 'dc1/kv/secret/edit?mode=history', {}, guarded);
+  await denied.press('Continue without a token');
   await denied.sees('key:read');
   await denied.follow('Who has it');
   await denied.sees('Log in to see more');

@@ -8,6 +8,14 @@ import { translate, valuesIn } from '../src/zh/causes/index.js';
 import chineseCauses from '../src/zh/causes/texts.js';
 import chinese from '../src/zh/index.js';
 
+function sourceCode() {
+  const source = new URL('../src/', import.meta.url);
+  return readdirSync(source, { recursive: true })
+    .filter((name) => name.endsWith('.js'))
+    .map((name) => readFileSync(new URL(name, source), 'utf8'))
+    .join('');
+}
+
 test('the changes of two texts make one of the other, and a merge keeps both', (t) => {
   let seed = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
   t.diagnostic(`SEED=${seed}`);
@@ -32,12 +40,17 @@ test('the changes of two texts make one of the other, and a merge keeps both', (
   assert.equal(merge('a\nb', 'x\nb', 'y\nb'), null);
 });
 
+test('every button that writes names its permission', () => {
+  const buttons = sourceCode().match(/<\${Write}\s+\S+/g);
+  assert(buttons.length > 20);
+  assert.deepEqual(
+    buttons.filter((button) => !button.includes('permission=')),
+    [],
+  );
+});
+
 test('every text has a translation with the same values, and no translation is unused', () => {
-  const source = new URL('../src/', import.meta.url);
-  const code = readdirSync(source, { recursive: true })
-    .filter((name) => name.endsWith('.js'))
-    .map((name) => readFileSync(new URL(name, source), 'utf8'))
-    .join('');
+  const code = sourceCode();
   const texts = new Set(
     [...code.matchAll(/\b(?:t|rich)\(\s*'([^']*)'/g)].map(([, text]) => text.split('|').at(-1)),
   );

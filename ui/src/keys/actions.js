@@ -1,8 +1,9 @@
 // Copy, rename, delete, export and import, of a key or a folder. Each first shows what it changes.
-import { get, may, parseJson, toJson } from '../api.js';
+import { get, parseJson, toJson } from '../api.js';
 import { html } from '../lib.js';
 import { ask } from '../parts/dialog.js';
 import { download } from '../parts/download.js';
+import { may } from '../permissions.js';
 import { folderLink, go, keyLink } from '../route.js';
 import { relative, seconds, t, user, visible } from '../text.js';
 import { deleteAll, heldNote, read, readVisible, writeAll } from './store.js';

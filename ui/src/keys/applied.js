@@ -5,6 +5,7 @@ import { useLive } from '../live.js';
 import { Head, Write, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { PAGE_ROWS, Table, offset, pager, unlessHidden } from '../parts/table.js';
+import { toWrite } from '../permissions.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { clock, relative, t, user, visible } from '../text.js';
 import { author } from './author.js';
@@ -161,7 +162,9 @@ function Push({ push }) {
             isRunning &&
             fitsPath(Prefix) &&
             html`
-              <${Write} class="danger" onClick=${stop}>${t('Stop and undo')}<//>
+              <${Write} permission=${toWrite('key', Prefix)} class="danger" onClick=${stop}>
+                ${t('Stop and undo')}
+              <//>
             `
           }
         </div>

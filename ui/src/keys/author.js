@@ -1,6 +1,7 @@
 // Who made a change: the description of a token, or an address.
-import { get, may, token } from '../api.js';
+import { get, token } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
+import { may } from '../permissions.js';
 import { link } from '../route.js';
 import { t, user } from '../text.js';
 

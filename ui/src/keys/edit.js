@@ -1,15 +1,17 @@
 // Editing a key: the text, then the difference, then the write. A draft survives a reload.
 import { html, useLayoutEffect, useRef, useState } from '../lib.js';
 import { refresh } from '../live.js';
-import { Head, failure } from '../parts/basics.js';
+import { Head, failure, needs } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
 import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
+import { canWrite, toWrite } from '../permissions.js';
 import { folderLink, go, keyLink } from '../route.js';
 import { t, user } from '../text.js';
 import { Difference, Editor } from './code.js';
 import { merge } from './diff.js';
 import { StepsChoice, release } from './steps.js';
 import { Conflict, read, toBase64, toText, writeOne } from './store.js';
+import { useSyntaxWarning } from './syntax.js';
 
 /** @typedef {{base: KeyRow | null, text: string, name: string, replaces?: boolean, reason?: string, steps?: import('./steps.js').Steps}} Draft */
 
@@ -19,21 +21,6 @@ const textOf = (row) => (toText(row?.Value) ?? '').replace(/\r\n?/g, '\n');
 /** The value that is saved. Windows line ends stay. @param {Draft} draft */
 const valueOf = ({ base, text }) =>
   toText(base?.Value)?.includes('\r\n') ? text.replaceAll('\n', '\r\n') : text;
-
-/** Why a value that looks like JSON is none. @param {Draft} draft */
-function jsonError({ base, name, text }) {
-  const errorOf = (/** @type {string} */ json) => {
-    try {
-      return JSON.parse(json.replace(/^\uFEFF/, '')) && '';
-    } catch (error) {
-      return String(error);
-    }
-  };
-  return (
-    (name.endsWith('.json') || (/^\s*[{[]/.test(textOf(base)) && !errorOf(textOf(base)))) &&
-    errorOf(text)
-  );
-}
 
 /** @param {{name: string, row: KeyRow | null, isNew?: boolean}} props `name` is the folder for a new key. */
 export function Edit({ name, row, isNew }) {
@@ -50,6 +37,9 @@ export function Edit({ name, row, isNew }) {
     found && (!found.row || found.row.ModifyIndex > (row?.ModifyIndex ?? 0)) ? found.row : row;
   const hasConflict = !isSaving.current && current?.ModifyIndex !== draft.base?.ModifyIndex;
   const isChanged = draft.text !== textOf(draft.base);
+  const Key = isNew ? draft.name.trim().replace(/^\/+/, '') : name;
+  // The name of a new key is known only now.
+  const isForbidden = isReview && canWrite(toWrite('key', Key)) === false;
   useKeptDraft(place, isChanged && draft);
   /** @param {string} address */
   function leave(address) {
@@ -71,11 +61,10 @@ export function Edit({ name, row, isNew }) {
   /** @param {Event} event */
   async function submit(event) {
     event.preventDefault();
-    const Key = isNew ? draft.name.trim().replace(/^\/+/, '') : name;
     if (isNew && (!Key || Key === name)) return setError(new Error(t('Choose another name.')));
     setError(null);
     if (!isReview) return setReview(true);
-    if (hasConflict || isSaving.current) return;
+    if (hasConflict || isForbidden || isSaving.current) return;
     isSaving.current = true;
     try {
       /** @type {KeyChange} */
@@ -106,7 +95,9 @@ export function Edit({ name, row, isNew }) {
     hasConflict && current && toText(current.Value) !== null
       ? merge(textOf(draft.base), draft.text, textOf(current))
       : null;
-  const complaint = isReview && jsonError(draft);
+  const complaint = useSyntaxWarning(
+    isReview && { name: Key, before: textOf(draft.base), after: draft.text },
+  );
   return html`
     <form
       onSubmit=${submit}
@@ -126,9 +117,9 @@ export function Edit({ name, row, isNew }) {
             </button>
           `
         }
-        <${Submit} isReview=${isReview} isRefused=${isReview && hasConflict} />
+        <${Submit} isReview=${isReview} isRefused=${isReview && (hasConflict || isForbidden)} />
       <//>
-      ${failure(error)}
+      ${failure(error)}${isForbidden && needs('key:write')}
       ${
         draft.replaces &&
         !hasConflict &&
@@ -194,7 +185,7 @@ export function Edit({ name, row, isNew }) {
       ${
         complaint &&
         html`
-          <p class="notice warning">${t('This is not valid JSON.')}${' '}${user(complaint)}</p>
+          <p class="notice warning" role="status">${user(complaint, 400)}</p>
         `
       }
       ${

@@ -5,6 +5,7 @@ import { useLive } from '../live.js';
 import { Head, Write, failure, refusal } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { Table, unlessHidden } from '../parts/table.js';
+import { toWrite } from '../permissions.js';
 import { encodePath, go, here, param, query } from '../route.js';
 import { t, user, visible } from '../text.js';
 import { Difference } from './code.js';
@@ -68,7 +69,13 @@ export function History({ name }) {
         row === newest
           ? t('current')
           : html`
-              <${Write} class="plain" onClick=${() => restore(row.Index)}>${t('Restore')}<//>
+              <${Write}
+                permission=${toWrite('key', name)}
+                class="plain"
+                onClick=${() => restore(row.Index)}
+              >
+                ${t('Restore')}
+              <//>
             `,
     },
   ];
@@ -78,7 +85,10 @@ export function History({ name }) {
       ${
         newest?.Time &&
         html`
-          <${Write} onClick=${() => restore(previous(newest.Index), true)}>
+          <${Write}
+            permission=${toWrite('key', name)}
+            onClick=${() => restore(previous(newest.Index), true)}
+          >
             ${t('Undo the last change')}
           <//>
         `

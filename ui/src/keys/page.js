@@ -5,6 +5,7 @@ import { Head, Write, failure, note, refusal } from '../parts/basics.js';
 import { download } from '../parts/download.js';
 import { draftOf } from '../parts/draft.js';
 import { Field, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
+import { opensEditor, toCreate, toWrite } from '../permissions.js';
 import {
   encodePath,
   fitsPath,
@@ -39,8 +40,8 @@ export function KeysPage() {
   const prefix = key
     ? parentOf(key)
     : param('prefix') || path.replace(/(^|\/)create$/, '$1').replace(/[^/]$/, '$&/');
-  const isEditing = !settings.isReadOnly && param('mode') === 'edit';
   const name = key ?? prefix;
+  const isEditing = param('mode') === 'edit' && opensEditor(toWrite('key', name));
   const view = new Map([
     ['history', History],
     ['applied', WhoHasIt],
@@ -161,10 +162,27 @@ function useAction() {
 
 /** @param {string} name @param {ReturnType<useAction>[1]} run @param {KeyRow} [row] None for a folder. */
 const changes = (name, run, row) => html`
-  <${Write} onClick=${run(() => copy(name, !row, false))}>${t('Copy')}<//>
-  <${Write} onClick=${run(() => copy(name, !row, true))}>${t('Rename')}<//>
-  <${Write} class="danger" onClick=${run(() => remove(name, row))}>${t('Delete')}<//>
+  <${Write} permission=${toWrite('key', name)} onClick=${run(() => copy(name, !row, false))}>
+    ${t('Copy')}
+  <//>
+  <${Write} permission=${toWrite('key', name)} onClick=${run(() => copy(name, !row, true))}>
+    ${t('Rename')}
+  <//>
+  <${Write}
+    permission=${toWrite('key', name)}
+    class="danger"
+    onClick=${run(() => remove(name, row))}
+  >
+    ${t('Delete')}
+  <//>
 `;
+
+/** @returns {Column<ListedKey>} */
+const valueColumn = () => ({
+  title: t('value'),
+  class: 'mono quiet excerpt',
+  cell: (row) => user(row.Excerpt.replace(/\s+/g, ' ')),
+});
 
 /** @param {{prefix: string}} props */
 function Folder({ prefix }) {
@@ -173,6 +191,8 @@ function Folder({ prefix }) {
     `list/keys${query({ prefix, search: param('search'), offset: offset() || null })}`,
   ]);
   const [error, run] = useAction();
+  // Values are often passwords. This is not in the address, so that no link reveals them.
+  const [showsValues, setShowsValues] = useState(false);
   const file = useRef(/** @type {HTMLInputElement | null} */ (null));
   async function onFile() {
     const [chosen] = file.current?.files ?? [];
@@ -197,11 +217,7 @@ function Folder({ prefix }) {
         }
       `,
     },
-    {
-      title: t('value'),
-      class: 'mono quiet excerpt',
-      cell: (row) => user(row.Excerpt.replace(/\s+/g, ' ')),
-    },
+    ...(showsValues ? [valueColumn()] : []),
     { title: t('size'), class: 'number wide', cell: (row) => bytes(row.Bytes) },
   ];
   const { data } = page;
@@ -212,9 +228,12 @@ function Folder({ prefix }) {
       note=${data && t('{n} key|{n} keys', { n: data.Total })}
     >
       <button onClick=${run(() => exportFolder(prefix))}>${t('Export')}</button>
-      <${Write} onClick=${() => file.current?.click()}>${t('Import')}<//>
+      <${Write} permission=${toCreate('key', prefix)} onClick=${() => file.current?.click()}>
+        ${t('Import')}
+      <//>
       ${prefix && changes(prefix, run)}
       <${Write}
+        permission=${toCreate('key', prefix)}
         class="main"
         onClick=${() => go(here({ mode: 'create', search: null, offset: null }))}
       >
@@ -224,7 +243,12 @@ function Folder({ prefix }) {
     ${viewTabs(prefix)}
     <${RunningPushes} prefix=${prefix} />
     <input ref=${file} type="file" hidden onChange=${run(onFile)} />
-    <div class="controls"><${Field} name="search" label=${t('Search names and values')} /></div>
+    <div class="controls">
+      <${Field} name="search" label=${t('Search names and values')} />
+      <button class="end" onClick=${() => setShowsValues(!showsValues)}>
+        ${showsValues ? t('Hide values') : t('Show values')}
+      </button>
+    </div>
     ${refusal(page)}${failure(error)}
     <${Table}
       rows=${data?.Rows}
@@ -249,7 +273,7 @@ function Key({ name, isEditing }) {
   const row = loaded.data?.[0] ?? null;
   const [text, content] = useMemo(() => [toText(row?.Value), toBytes(row?.Value)], [row?.Value]);
   const isLoaded = loaded.data !== undefined;
-  const hasDraft = !settings.isReadOnly && draftOf(`kv/${name}`);
+  const hasDraft = opensEditor(toWrite('key', name)) && draftOf(`kv/${name}`);
   if (isEditing && (hasDraft || (isLoaded && text !== null))) {
     return isLoaded
       ? html`
@@ -270,7 +294,11 @@ function Key({ name, isEditing }) {
         isLoaded &&
         (hasDraft || text !== null) &&
         html`
-          <${Write} class="main" onClick=${() => go(here({ mode: 'edit' }), true)}>
+          <${Write}
+            permission=${toWrite('key', name)}
+            class="main"
+            onClick=${() => go(here({ mode: 'edit' }), true)}
+          >
             ${row ? t('Edit') : t('Create')}
           <//>
         `

@@ -3,6 +3,7 @@ import { html, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, Write, note, refusal } from '../parts/basics.js';
 import { howToAdd, paged, unlessHidden } from '../parts/table.js';
+import { toCreate, toWrite } from '../permissions.js';
 import { go, here, link, param, settings } from '../route.js';
 import { number, t, user } from '../text.js';
 import { entryKinds, entryLink, idOf } from './entries.js';
@@ -65,6 +66,7 @@ function EntryList() {
   return html`
     <${MeshHead} title=${t('Configuration entries')}>
       <${Write}
+        permission=${[toWrite('mesh'), ...toCreate('service'), ...toCreate('intention')]}
         class="main"
         onClick=${() => go(link('config', { mode: 'new', kind: param('kind') }))}
       >

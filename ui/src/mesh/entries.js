@@ -1,6 +1,7 @@
 // What the UI knows of configuration entries: their kinds, their names and their text.
 import { send } from '../api.js';
 import { exactJson } from '../json.js';
+import { toWrite } from '../permissions.js';
 import { encodePath, link } from '../route.js';
 import { t } from '../text.js';
 import { without } from './rule.js';
@@ -101,6 +102,24 @@ export const newEntry = ({ kind, name }) => ({
 
 /** @param {ConfigEntry} entry @returns {EntryId} */
 export const idOf = ({ Kind, Name = Kind }) => ({ kind: Kind, name: Name });
+
+/** The kinds of entries that belong to one service. */
+const SERVICE_KINDS = [
+  'service-defaults',
+  'service-router',
+  'service-splitter',
+  'service-resolver',
+];
+
+/** The permission that the servers require to write an entry. @param {EntryId} id */
+export function toWriteEntry({ kind, name }) {
+  if (kind === INTENTIONS_KIND) return toWriteIntentions(name);
+  return SERVICE_KINDS.includes(kind) ? toWrite('service', name) : toWrite('mesh');
+}
+
+/** Intentions for `*` need a rule for all names. @param {string} destination */
+export const toWriteIntentions = (destination) =>
+  toWrite('intention', destination === '*' ? '' : destination);
 
 /** The servers ignore the case of ASCII letters in names. @param {string} name */
 export const foldCase = (name) => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase());

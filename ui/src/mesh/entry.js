@@ -6,7 +6,8 @@ import { useLive } from '../live.js';
 import { Head, Write, note, refusal } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { draftOf, useKeptDraft } from '../parts/draft.js';
-import { go, link, param, serviceLink, settings, shownDatacenter } from '../route.js';
+import { opensEditor } from '../permissions.js';
+import { go, link, param, serviceLink, shownDatacenter } from '../route.js';
 import { t } from '../text.js';
 import {
   deleteEntry,
@@ -17,6 +18,7 @@ import {
   isSameInPrimary,
   newEntry,
   textOf,
+  toWriteEntry,
 } from './entries.js';
 import { hasSeveralDatacenters, hiddenRows, reachNotice, waiting } from './frame.js';
 import { EntryForm, warningOfSave } from './review.js';
@@ -137,7 +139,7 @@ export function EntryPage({ id }) {
   // The list of its kind can also wait for an entry that does not exist yet.
   const [list] = useLive([`config/${encodeURIComponent(id.kind)}`]);
   const entry = list.data && findEntry(list.data, id);
-  if (list.data && param('mode') === 'edit' && !settings.isReadOnly)
+  if (list.data && param('mode') === 'edit' && opensEditor(toWriteEntry(id)))
     return html`
       <${EditEntry} id=${id} entry=${entry} />
     `;
@@ -147,13 +149,23 @@ export function EntryPage({ id }) {
       ${
         entry &&
         html`
-          <${Write} class="danger" onClick=${() => askToDelete(id, entry)}>${t('Delete')}<//>
+          <${Write}
+            permission=${toWriteEntry(id)}
+            class="danger"
+            onClick=${() => askToDelete(id, entry)}
+          >
+            ${t('Delete')}
+          <//>
         `
       }
       ${
         list.data &&
         html`
-          <${Write} class="main" onClick=${() => go(entryLink(id, 'edit'))}>
+          <${Write}
+            permission=${toWriteEntry(id)}
+            class="main"
+            onClick=${() => go(entryLink(id, 'edit'))}
+          >
             ${entry ? t('Edit') : t('Create')}
           <//>
         `

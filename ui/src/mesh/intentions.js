@@ -4,7 +4,8 @@ import { html } from '../lib.js';
 import { Write, bold, note, state } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { howToAdd, paged, unlessHidden } from '../parts/table.js';
-import { go, link, query, settings, shownDatacenter } from '../route.js';
+import { canWrite, toCreate } from '../permissions.js';
+import { go, link, query, shownDatacenter } from '../route.js';
 import { rich, t, user, visible } from '../text.js';
 import {
   INTENTIONS_KIND,
@@ -16,6 +17,7 @@ import {
   foldCase,
   isSameInPrimary,
   replaceEntry,
+  toWriteIntentions,
   withDecision,
 } from './entries.js';
 import { isFound, reachNotice, searchField, staleEntryError } from './frame.js';
@@ -155,7 +157,10 @@ function change(names, Action, { pairs, intentions }) {
 export const toggle = (names, action, mesh) =>
   !(names.source + names.destination).includes('/') &&
   html`
-    <${Write} onClick=${() => change(names, action === 'deny' ? 'allow' : 'deny', mesh)}>
+    <${Write}
+      permission=${toWriteIntentions(names.destination)}
+      onClick=${() => change(names, action === 'deny' ? 'allow' : 'deny', mesh)}
+    >
       ${action === 'deny' ? t('Allow') : t('Deny')}
     <//>
   `;
@@ -197,14 +202,17 @@ function buttons({ SourceName: source, DestinationName: destination, SourcePeer,
   const names = { source, destination };
   const other = !SourcePeer && toggle(names, Action, mesh);
   if (!other) return null;
+  const permission = toWriteIntentions(destination);
   return html`
     <div class="actions">
       ${other}
-      <${Write} onClick=${() => change(names, '', mesh)}>${t('Delete')}<//>
+      <${Write} permission=${permission} onClick=${() => change(names, '', mesh)}>${t('Delete')}<//>
       ${
         destination !== '*' &&
         html`
-          <${Write} onClick=${() => go(link('intentions', names))}>${t('HTTP rules')}<//>
+          <${Write} permission=${permission} onClick=${() => go(link('intentions', names))}>
+            ${t('HTTP rules')}
+          <//>
         `
       }
     </div>
@@ -239,7 +247,7 @@ export function intentionList(mesh, list) {
   );
   const empty = unlessHidden(list, 'service:read', advice);
   return html`
-    ${!settings.isReadOnly && form(mesh)} ${searchField(mesh.intentions)}
+    ${canWrite(toCreate('intention')) && form(mesh)} ${searchField(mesh.intentions)}
     <div class="cards mesh-table">${paged(rows, columns, id, empty)}</div>
   `;
 }

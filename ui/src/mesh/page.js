@@ -2,9 +2,11 @@
 import { html, useEffect } from '../lib.js';
 import { hasLeader, useLive } from '../live.js';
 import { Copy, refusal } from '../parts/basics.js';
+import { opensEditor } from '../permissions.js';
 import { param, route, settings } from '../route.js';
 import { t } from '../text.js';
 import { Calls } from './calls.js';
+import { toWriteIntentions } from './entries.js';
 import { MeshHead, hiddenRows, waiting } from './frame.js';
 import { loadLibrary } from './graph.js';
 import { findIntention, intentionList } from './intentions.js';
@@ -77,7 +79,8 @@ const meshIsOff = () => html`
 export function MeshPage() {
   if (settings.hasMesh === false) return meshIsOff();
   const [source, destination] = [param('source'), param('destination')];
-  const intentions = source && destination && !settings.isReadOnly ? RulesPage : IntentionsPage;
+  const isEditing = source && destination && opensEditor(toWriteIntentions(destination));
+  const intentions = isEditing ? RulesPage : IntentionsPage;
   return html`
     <${route.value.section === 'mesh' ? CallsPage : intentions}
       key=${JSON.stringify([source, destination])}

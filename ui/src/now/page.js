@@ -1,11 +1,12 @@
 // What is wrong, as the servers see it, the worst first; and the size of the datacenter.
-import { may, token } from '../api.js';
+import { token } from '../api.js';
 import { RunningPushes } from '../keys/applied.js';
 import { LatestChanges } from '../keys/versions.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, refusal } from '../parts/basics.js';
 import { sum, useKeptFocus } from '../parts/table.js';
+import { may } from '../permissions.js';
 import { link } from '../route.js';
 import { number, t } from '../text.js';
 import { KnownServices } from '../pages/lists.js';

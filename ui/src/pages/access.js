@@ -1,5 +1,5 @@
 // Tokens, policies and roles, and who has a right.
-import { get, lacks, may, send } from '../api.js';
+import { get, send } from '../api.js';
 import { Code, Difference, Editor } from '../keys/code.js';
 import { html, useMemo, useState } from '../lib.js';
 import { refresh, useLive } from '../live.js';
@@ -7,6 +7,7 @@ import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basi
 import { ask, say } from '../parts/dialog.js';
 import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
 import { Field, howToAdd, paged } from '../parts/table.js';
+import { lacks, may, opensEditor, toWrite } from '../permissions.js';
 import { go, here, link, param, query, route, settings } from '../route.js';
 import { clock, t, user, visible } from '../text.js';
 import { AuthMethods } from './methods.js';
@@ -144,14 +145,13 @@ function List({ list }) {
   return html`
     <div class="controls">
       <${Field} name="search" label=${t('Search')} />
-      ${
-        may('acl:write') &&
-        html`
-          <${Write} class="main end" onClick=${() => go(link(`acls/${list}/create`))}>
-            ${t('Create')}
-          <//>
-        `
-      }
+      <${Write}
+        permission=${toWrite('acl')}
+        class="main end"
+        onClick=${() => go(link(`acls/${list}/create`))}
+      >
+        ${t('Create')}
+      <//>
     </div>
     ${refusal(all)}${paged(rows, columns, idOf, empty)}
   `;
@@ -165,10 +165,11 @@ function Row({ list, id }) {
   const [loaded] = useLive([!isNew && path]);
   const row = isNew ? {} : (loaded.data ?? (param('mode') === 'edit' && draftOf(path)));
   if (!row) return refusal(loaded);
-  if (!settings.isReadOnly && (isNew || param('mode') === 'edit'))
+  if ((isNew || param('mode') === 'edit') && opensEditor(toWrite('acl')))
     return html`
       <${Form} list=${list} path=${path} row=${row} />
     `;
+  if (isNew) return needs('acl:write');
   const remove = () =>
     ask({
       title: t('Delete {name}?', { name: visible(nameOf(row), 80) }),
@@ -182,15 +183,16 @@ function Row({ list, id }) {
   return html`
     <div class="head">
       <h2>${user(nameOf(row))}</h2>
-      ${
-        may('acl:write') &&
-        html`
-          <div class="actions">
-            <${Write} class="danger" onClick=${remove}>${t('Delete')}<//>
-            <${Write} class="main" onClick=${() => go(here({ mode: 'edit' }))}>${t('Edit')}<//>
-          </div>
-        `
-      }
+      <div class="actions">
+        <${Write} permission=${toWrite('acl')} class="danger" onClick=${remove}>${t('Delete')}<//>
+        <${Write}
+          permission=${toWrite('acl')}
+          class="main"
+          onClick=${() => go(here({ mode: 'edit' }))}
+        >
+          ${t('Edit')}
+        <//>
+      </div>
     </div>
     ${facts([
       [row.AccessorID ? t('accessor ID') : 'ID', idOf(row)],

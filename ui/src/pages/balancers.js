@@ -1,9 +1,10 @@
 // The load balancers of one agent: which instance gets requests, and why another gets none.
-import { get, lacks, may } from '../api.js';
+import { get } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Copy, Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { Field, Table, offset, pager } from '../parts/table.js';
+import { lacks, may } from '../permissions.js';
 import { link, named, param, serviceLink, settings } from '../route.js';
 import { clock, number, relative, seconds, t, user } from '../text.js';
 

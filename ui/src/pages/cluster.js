@@ -1,9 +1,9 @@
 // The servers, the last change of leader, backups and certificates.
-import { lacks, may } from '../api.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { Table } from '../parts/table.js';
+import { lacks, may } from '../permissions.js';
 import { isAway, query } from '../route.js';
 import { clock, relative, release, rich, seconds, t, user } from '../text.js';
 import { ClusterPlots } from './trends.js';

@@ -51,19 +51,16 @@ export const problemColumn = () => ({
   text: ({ Problem }) => (Problem ? `${Problem.Name}: ${Problem.Output}` : ''),
 });
 
-/** Until it is known which instances have checks, the bar has no green.
+/** An instance without a check passes, as in the API. The bar is green only for those with one.
  * @returns {Column<Pick<Service, 'Instances'> & CheckCoverage>} */
 const passingColumn = () => ({
   title: t('passing'),
   class: 'number',
   text: (row) => row.Instances.Passing,
-  cell({ Instances, Unchecked }) {
-    const n = Math.max(0, Instances.Passing - (Unchecked ?? 0));
-    return [
-      t('{n} of {total}', { n, total: sum(Instances) }),
-      share(Instances, Unchecked ?? Instances.Passing),
-    ];
-  },
+  cell: ({ Instances, Unchecked }) => [
+    t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
+    share(Instances, Unchecked ?? Instances.Passing),
+  ],
 });
 
 /** An optional column is shown only if a row has a text for it.

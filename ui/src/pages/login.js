@@ -5,16 +5,23 @@ import { MANUAL } from '../manual.js';
 import { Head, failure, loginLink } from '../parts/basics.js';
 import { say } from '../parts/dialog.js';
 import { Help } from '../parts/help.js';
+import { authorize, toRead } from '../permissions.js';
 import { arrival, go, link, param, route, settings } from '../route.js';
 import { t, user } from '../text.js';
+
+/** During an outage, the pages say more than the login would, so they do not wait for long. */
+const PROBE_MS_MAX = 2000;
 
 const error = signal(/** @type {unknown} */ (null));
 const report = (/** @type {unknown} */ failed) => {
   error.value = failed;
 };
 
-/** Only a page of this UI. */
-const nextPage = () => (param('next').startsWith(link('')) ? param('next') : link(''));
+/** The page that the login stands in for, or that has led to it. Only a page of this UI. */
+function nextPage() {
+  if (route.value.section !== 'login') return location.pathname + location.search;
+  return param('next').startsWith(link('')) ? param('next') : link('');
+}
 
 /** @param {string} method */
 async function beginSignOn(method) {
@@ -50,7 +57,44 @@ export async function finishSignOn() {
   }
 }
 
-export function LoginPage() {
+/** True if a visitor without a token would see anything. Nobody is refused these requests. */
+async function canReadAnonymously() {
+  /** @type {AclResource[]} */
+  const resources = ['service', 'node', 'key', 'query', 'agent', 'operator', 'acl'];
+  const permissions = await authorize(resources.map((resource) => toRead(resource)));
+  if (permissions.includes(true)) return true;
+  // A policy may grant only some names. Services are listed only with their nodes.
+  /** @type {Page<unknown>[]} */
+  const lists = await Promise.all(
+    ['nodes', 'keys'].map((list) => get(`list/${list}?limit=0&stale`)),
+  );
+  return lists.some((list) => list.Total > 0);
+}
+
+/** Shows the login in place of any page that would be empty for lack of a token.
+ * @param {{children: View}} props */
+export function LoginFirst({ children }) {
+  const isAnonymous = settings.hasAcl && !token.value;
+  const [isNeeded, setNeeded] = useState(isAnonymous ? undefined : false);
+  useEffect(() => {
+    if (!isAnonymous) return;
+    const tooLate = new Promise((done) => setTimeout(() => done(true), PROBE_MS_MAX));
+    Promise.race([canReadAnonymously(), tooLate]).then(
+      (canRead) => setNeeded(!canRead),
+      () => setNeeded(false),
+    );
+  }, []);
+  if (isNeeded === false || route.value.section === 'login') return children;
+  return (
+    isNeeded &&
+    html`
+      <${LoginPage} onSkip=${() => setNeeded(false)} />
+    `
+  );
+}
+
+/** @param {{onSkip?: () => void}} props */
+export function LoginPage({ onSkip }) {
   const [methods, setMethods] = useState(/** @type {SignOnMethod[]} */ ([]));
   useEffect(() => {
     if (settings.hasAcl)
@@ -88,6 +132,14 @@ export function LoginPage() {
             </button>
           `,
         )}
+        ${
+          onSkip &&
+          html`
+            <button type="button" class="plain" onClick=${onSkip}>
+              ${t('Continue without a token')}
+            </button>
+          `
+        }
       </div>
       <${Help} label=${t('How to get a token')} page=${MANUAL.access} />
     </form>

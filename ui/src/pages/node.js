@@ -14,6 +14,7 @@ import {
 } from '../parts/basics.js';
 import { stateOf, useUnchecked } from '../parts/checked.js';
 import { PAGE_ROWS, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
+import { toWrite } from '../permissions.js';
 import { fitsPath, instanceLink, isAway, query } from '../route.js';
 import { release, t, user } from '../text.js';
 import { maintain } from './actions.js';
@@ -107,7 +108,10 @@ export function NodePage({ name }) {
         node &&
         !isAway &&
         html`
-          <${Write} onClick=${() => maintain({ node: node.Name }, !isOut)}>
+          <${Write}
+            permission=${toWrite('node', node.Name)}
+            onClick=${() => maintain({ node: node.Name }, !isOut)}
+          >
             ${isOut ? t('End maintenance') : t('Maintenance')}
           <//>
         `

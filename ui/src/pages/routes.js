@@ -1,9 +1,9 @@
 // The routes of an agent's front doors: where each comes from, and what is wrong with any tag.
-import { lacks, may } from '../api.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Copy, Head, needs, nodeAnchor, note, refusal, state } from '../parts/basics.js';
 import { Field, PAGE_ROWS, Table, howToAdd, offset, pager } from '../parts/table.js';
+import { lacks, may } from '../permissions.js';
 import { param, query, serviceLink, settings } from '../route.js';
 import { t, user } from '../text.js';
 import { balancerTabs } from './balancers.js';

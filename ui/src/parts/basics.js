@@ -1,6 +1,7 @@
 // The small parts that all pages share.
 import { ApiError, token } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
+import { canWrite } from '../permissions.js';
 import { isAway, link, nodeLink, settings, shownDatacenter } from '../route.js';
 import { clock, rich, t, user, visible } from '../text.js';
 
@@ -40,9 +41,10 @@ export function Head({ title, note, isCode, children }) {
   `;
 }
 
-/** A button that writes. @param {{onClick: () => void, children: View}} props */
-export const Write = (props) =>
-  !settings.isReadOnly &&
+/** A button that writes. It exists only for a token that has the `permission`, or one of them.
+ * @param {{permission: Permission | Permission[], onClick: () => void, children: View}} props */
+export const Write = ({ permission, ...props }) =>
+  canWrite(permission) &&
   html`
     <button type="button" ...${props} />
   `;

@@ -5,6 +5,7 @@ import { html, useState } from '../lib.js';
 import { Write, needs } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { Table } from '../parts/table.js';
+import { canWrite, toWrite } from '../permissions.js';
 import { query } from '../route.js';
 import { number, rich, t, user, visible } from '../text.js';
 import { joined } from './matches.js';
@@ -14,7 +15,10 @@ import { hundredths, withWeight } from './weights.js';
 
 /** @typedef {ReturnType<typeof useSplitDraft>} SplitDraft */
 /** @typedef {{entry: SplitterEntry, draft: SplitDraft, health: (TargetHealth | undefined)[],
- *   mayWrite: boolean, callsPerMinute: number}} CanaryProps */
+ *   callsPerMinute: number}} CanaryProps */
+
+/** @param {SplitterEntry} entry */
+const toSplit = ({ Name }) => toWrite('service', Name);
 
 /** @param {SplitterEntry} entry */
 const splitNames = ({ Name, Splits }) =>
@@ -77,7 +81,7 @@ export function useSplitDraft(entry) {
 
 /** @param {CanaryProps} props */
 export function Canary(props) {
-  const { entry, draft, mayWrite } = props;
+  const { entry, draft } = props;
   const isReady = draft.isChanged && !draft.isOutdated;
   /** @param {Event} event */
   function submit(event) {
@@ -89,18 +93,19 @@ export function Canary(props) {
       <h3 id="canary">${entry.ModifyIndex ? t('Change the split') : t('Start a canary')}</h3>
       ${draft.isOutdated && conflictNotice(props)}
       ${splitNames(entry).map((name, at) => slider(name, at, props))}
-      ${
-        mayWrite
-          ? html`
-              <div class="actions">
-                <${Write} type="submit" class="main" aria-disabled=${!isReady}>
-                  ${t('Preview the change')}
-                <//>
-                <${Write} aria-disabled=${!draft.isChanged} onClick=${draft.reset}>${t('Reset')}<//>
-              </div>
-            `
-          : needs('service:write')
-      }
+      <div class="actions">
+        <${Write} permission=${toSplit(entry)} type="submit" class="main" aria-disabled=${!isReady}>
+          ${t('Preview the change')}
+        <//>
+        <${Write}
+          permission=${toSplit(entry)}
+          aria-disabled=${!draft.isChanged}
+          onClick=${draft.reset}
+        >
+          ${t('Reset')}
+        <//>
+      </div>
+      ${canWrite(toSplit(entry)) === false && needs('service:write')}
     </form>
   `;
 }
@@ -117,20 +122,22 @@ function conflictNotice({ entry, draft }) {
         ${rich('Somebody else changed this split while you edited it. It is now: {shares}', { shares: joined(shares) })}
       </p>
       <div class="actions">
-        <${Write} onClick=${draft.reset}>${t('Discard my change')}<//>
-        <${Write} onClick=${draft.acknowledge}>${t('Continue with my change')}<//>
+        <${Write} permission=${toSplit(entry)} onClick=${draft.reset}>${t('Discard my change')}<//>
+        <${Write} permission=${toSplit(entry)} onClick=${draft.acknowledge}>
+          ${t('Continue with my change')}
+        <//>
       </div>
     </div>
   `;
 }
 
 /** @param {string} name @param {number} at @param {CanaryProps} props */
-function slider(name, at, { draft, mayWrite }) {
+function slider(name, at, { entry, draft }) {
   const value = draft.weights[at] / 100;
   const shared = {
     min: 0,
     max: 100,
-    disabled: !mayWrite,
+    disabled: !canWrite(toSplit(entry)),
     onInput: (/** @type {{currentTarget: HTMLInputElement}} */ event) =>
       draft.set(at, event.currentTarget.value),
   };

@@ -5,6 +5,7 @@ import { refresh, useLive } from '../live.js';
 import { deregister, drain, maintain } from '../pages/actions.js';
 import { Write, facts, failure, note, state } from '../parts/basics.js';
 import { hasOwnCheck } from '../parts/checked.js';
+import { canWrite, toWrite } from '../permissions.js';
 import { isAway, named, serviceLink, settings } from '../route.js';
 import { clock, seconds, t, user } from '../text.js';
 import { joined } from './matches.js';
@@ -24,6 +25,7 @@ export function Details({ service, instance, at }) {
   const has = (/** @type {string} */ id) => Checks.some((it) => it.CheckID === id);
   const [isOut, isDrained] = [has(`_service_maintenance:${ID}`), has(`_service_drain:${ID}`)];
   const target = { node: Node, service, id: ID };
+  const permission = toWrite('service', service);
   const isRemote =
     !isAway &&
     Node !== settings.node &&
@@ -43,7 +45,7 @@ export function Details({ service, instance, at }) {
       )}
       ${note(Checks.length > CHECKS_MAX && t('and {n} more', { n: Checks.length - CHECKS_MAX }))}
       ${note(!hasOwnCheck(ID, Checks) && t('It has no check of its own, so it passes even if it is down. Add a check block to its registration.'))}
-      ${failure(remote.error)}${note(isAway && !isOwn && !settings.isReadOnly && onlyAtHome())}
+      ${failure(remote.error)}${note(isAway && !isOwn && canWrite(permission) && onlyAtHome())}
       ${
         !isOwn &&
         !isAway &&
@@ -55,13 +57,15 @@ export function Details({ service, instance, at }) {
                 <button onClick=${load}>${t('Refresh')}</button>
               `
             }
-            <${Write} onClick=${() => maintain(target, !isOut)}>
+            <${Write} permission=${permission} onClick=${() => maintain(target, !isOut)}>
               ${isOut ? t('End maintenance') : t('Maintenance')}
             <//>
-            <${Write} onClick=${() => drain(target, !isDrained)}>
+            <${Write} permission=${permission} onClick=${() => drain(target, !isDrained)}>
               ${isDrained ? t('End drain') : t('Drain')}
             <//>
-            <${Write} class="danger" onClick=${() => deregister(target)}>${t('Deregister')}<//>
+            <${Write} permission=${permission} class="danger" onClick=${() => deregister(target)}>
+              ${t('Deregister')}
+            <//>
           </div>
         `
       }

@@ -1,9 +1,9 @@
 // The part of a service's page that needs the mesh: calls, routing and intentions.
-import { get, send, token } from '../api.js';
-import { html, useEffect, useState } from '../lib.js';
+import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { note, refusal } from '../parts/basics.js';
-import { fitsPath, isAway, named, query, settings } from '../route.js';
+import { isAllowed, toRead } from '../permissions.js';
+import { fitsPath, named, query, settings } from '../route.js';
 import { rich, t } from '../text.js';
 import { Calls, callsPerMinute, pairsOf } from './calls.js';
 import { routedAway } from './chain.js';
@@ -12,42 +12,18 @@ import { code } from './matches.js';
 import { Routing } from './routing.js';
 import { sectionHead, unfitName } from './section.js';
 
-/** @type {ServiceRights} */
-const ALL_RIGHTS = { reads: true, writes: true, readsIntentions: true };
-
-/** As `authorize` in api.js, this asks another datacenter one question at a time.
- * @param {string} name @returns {Promise<ServiceRights>} */
-async function rightsOn(name) {
-  const body = [
-    { Resource: 'service', Access: 'read', Segment: name },
-    { Resource: 'service', Access: 'write', Segment: name },
-    { Resource: 'intention', Access: 'read', Segment: name },
-  ];
-  const explain = (/** @type {typeof body[0]} */ { Resource, Access }) =>
-    get(`acl/explain${query({ resource: Resource, access: Access, name })}`);
-  /** @type {{Allow: boolean}[]} */
-  const answers =
-    isAway && token.value
-      ? await Promise.all(body.map(explain))
-      : (await send('POST', 'internal/acl/authorize', { body })).data;
-  const [reads, writes, readsIntentions] = answers.map((answer) => answer.Allow);
-  return { reads, writes, readsIntentions };
-}
-
-/** Null until they are known. Without an answer, the page tries everything.
- * @param {string | false} name */
-function useRights(name) {
-  const [rights, setRights] = useState(settings.hasAcl ? null : ALL_RIGHTS);
-  useEffect(() => {
-    if (name && settings.hasAcl) rightsOn(name).then(setRights, () => setRights(ALL_RIGHTS));
-  }, []);
-  return rights;
+/** Null until they are known. @param {string} name @returns {ServiceRights | null} */
+function rightsOn(name) {
+  const reads = isAllowed(toRead('service', name));
+  const readsIntentions = isAllowed(toRead('intention', name));
+  if (reads === undefined || readsIntentions === undefined) return null;
+  return { reads, readsIntentions };
 }
 
 /** @param {string} name @returns {ServiceMesh} */
 export function useMesh(name) {
   const isPossible = settings.hasMesh !== false;
-  const rights = useRights(isPossible && name);
+  const rights = isPossible ? rightsOn(name) : null;
   const reads = isPossible && !!rights?.reads;
   const match = (/** @type {string} */ by) =>
     reads &&
@@ -111,7 +87,6 @@ export const meshSections = (name, mesh, isRoute) => html`
       ? html`
           <${Routing}
             chain=${mesh.chain.data}
-            mayWrite=${!!mesh.rights?.writes}
             callsPerMinute=${callsPerMinute(name, mesh.traffic.data)}
           />
         `

@@ -1,5 +1,5 @@
 // One service: its instances, who calls it, where its requests go, and who may call it.
-import { get, inDatacenter, lacks } from '../api.js';
+import { get, inDatacenter } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { ServicePlot } from '../pages/trends.js';
@@ -14,6 +14,7 @@ import {
   state,
 } from '../parts/basics.js';
 import { Field, PAGE_ROWS, offset, pager, share, sum, useKeptFocus } from '../parts/table.js';
+import { lacks } from '../permissions.js';
 import {
   isAway,
   named,
@@ -119,7 +120,7 @@ function summary(counts, instances) {
   return html`
     <span class="service-summary">
       <span>
-        ${t('{n} of {total} instances pass', { n: counts.Passing - unchecked, total: sum(counts) })}${share(counts, unchecked)}
+        ${t('{n} of {total} instances pass', { n: counts.Passing, total: sum(counts) })}${share(counts, unchecked)}
       </span>
       ${unchecked > 0 && neutral(t('{n} not checked', { n: unchecked }))}
       ${counts.Warning > 0 && state('warning', t('{n} with a warning', { n: counts.Warning }))}

@@ -24,8 +24,8 @@ const DRAWN_MAX = 20;
 
 /** @typedef {{service: string, healthOf: HealthOfTarget, hasShares: boolean}} Drawing */
 
-/** @param {{chain: Chain, mayWrite: boolean, callsPerMinute: number}} props */
-export function Routing({ chain, mayWrite, callsPerMinute }) {
+/** @param {{chain: Chain, callsPerMinute: number}} props */
+export function Routing({ chain, callsPerMinute }) {
   const service = chain.ServiceName;
   const routes = useRoutes(chain);
   const drawn = reachable(routes);
@@ -73,7 +73,6 @@ export function Routing({ chain, mayWrite, callsPerMinute }) {
               entry=${splitter}
               draft=${draft}
               health=${isFlat ? targets.map(healthOf) : []}
-              mayWrite=${mayWrite}
               callsPerMinute=${splitsAllCalls ? callsPerMinute : 0}
             />
           `

@@ -72,7 +72,7 @@ type Why = {
   SidecarsUnknown?: boolean;
 };
 
-type ServiceRights = { reads: boolean; writes: boolean; readsIntentions: boolean };
+type ServiceRights = { reads: boolean; readsIntentions: boolean };
 /** What the mesh knows about one service. */
 type ServiceMesh = {
   isOff: boolean;

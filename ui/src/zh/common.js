@@ -363,4 +363,5 @@ export default {
   'How to get a token': '如何获取令牌',
   'About this problem': '关于此问题',
   '{label}: {path}': '{label}：{path}',
+  'Continue without a token': '不使用令牌继续',
 };

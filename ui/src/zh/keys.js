@@ -137,4 +137,10 @@ export default {
     '目前没有程序在监听。watch 和阻塞查询会显示在这里。',
   'This list leaves out the keys for which you lack key:read.':
     '此列表不包含你没有 key:read 权限的键。',
+  'Show values': '显示值',
+  'Hide values': '隐藏值',
+  'This is not valid YAML.': '这不是有效的 YAML。',
+  'The YAML could not be checked, because the parser did not load.':
+    '解析器未能加载，因此无法检查 YAML。',
+  'Line {line}: {reason}': '第 {line} 行：{reason}',
 };
