@@ -11,7 +11,8 @@ const ANSWER_MS_MAX = 20_000;
 const AT_HOME =
   /^(acl\/(oidc\/|logout|token\/self)|(catalog|operator)\/datacenter|status\/connection|internal\/acl\/)/;
 /** The routes that ignore `dc`. They would read or change the agent's own datacenter. */
-const ONLY_AT_HOME = /^(agent\/(?!why\/)|node\/|operator\/certificates|list\/known-services)/;
+const ONLY_AT_HOME =
+  /^(agent\/(?!why\/)|node\/|load-balancers\/|operator\/certificates|list\/known-services)/;
 
 /** The routes whose flags are strings here, and those whose data is edited and written back. */
 const OF_KEYS = /^(kv|txn)/;

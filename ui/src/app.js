@@ -1,17 +1,14 @@
 // The frame of every page: navigation, search, and how current the data is.
 import { onlyAtHome, token } from './api.js';
-import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
 import { guideFor } from './manual.js';
 import { MeshPage } from './mesh/page.js';
 import { NowPage } from './now/page.js';
-import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
 import { NodesPage, ServicesPage } from './pages/lists.js';
 import { Account, LoginFirst, LoginPage, finishSignOn } from './pages/login.js';
 import { NodePage } from './pages/node.js';
-import { RoutesPage } from './pages/routes.js';
 import { Head, failure } from './parts/basics.js';
 import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { onDemand } from './parts/demand.js';
@@ -29,10 +26,14 @@ const OLD_SECONDS = 15;
 const NOTICE_MS = 60_000;
 
 const AccessPage = onDemand(async () => (await import('./pages/access.js')).AccessPage);
+const BalancersSection = onDemand(
+  async () => (await import('./front-door/page.js')).BalancersSection,
+);
 const ConfigPage = onDemand(async () => (await import('./mesh/config.js')).ConfigPage);
 const DatacentersPage = onDemand(
   async () => (await import('./pages/datacenters.js')).DatacentersPage,
 );
+const KeysPage = onDemand(async () => (await import('./keys/page.js')).KeysPage);
 const QueriesPage = onDemand(async () => (await import('./pages/queries.js')).QueriesPage);
 
 /** The page of each section, for the name that follows it in the address. */
@@ -47,7 +48,7 @@ const PAGES = new Map(
     ['mesh', () => MeshPage],
     ['intentions', () => MeshPage],
     ['config', () => ConfigPage],
-    ['balancers', (name) => (name === 'routes' ? RoutesPage : BalancersPage)],
+    ['balancers', () => BalancersSection],
     ['cluster', () => ClusterPage],
     ['datacenters', () => DatacentersPage],
     ['acls', () => AccessPage],

@@ -15,6 +15,10 @@ const WAIT = '5s';
 const WAITING_TABS_MAX = 4;
 const TAB_SILENCE_MS_MAX = 15_000;
 
+/** @typedef {object} LiveOptions
+ * @property {string} [topic] That of the feed, if the first path is about one key or service.
+ * @property {number} [paceMs] Replaces the usual time between two requests. */
+
 export const hasLeader = signal(true);
 export const isPaused = signal(false);
 /** When the data of the page was current, and why it is not any more. */
@@ -58,14 +62,14 @@ document.addEventListener('visibilitychange', () => {
 /** Repeats one request until `ends`.
  * @param {string | ((ends: AbortSignal) => Promise<unknown>)} source @param {boolean} isFirst
  * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update
- * @param {string} topic That of the feed whose events repeat it, if there is one. */
-async function follow(source, isFirst, ends, update, topic) {
+ * @param {LiveOptions} options */
+async function follow(source, isFirst, ends, update, { topic, paceMs }) {
   let more = '';
   /** @type {(() => Promise<boolean>) | undefined} */
   let changed;
   for (let round = 0; !ends.aborted && (round === 0 || !isPaused.peek()); round++) {
     const began = Date.now();
-    let pace = isFirst ? PACE_MS : OTHERS_PACE_MS;
+    let pace = paceMs ?? (isFirst ? PACE_MS : OTHERS_PACE_MS);
     try {
       const { data, headers } =
         typeof source === 'string'
@@ -101,9 +105,9 @@ async function follow(source, isFirst, ends, update, topic) {
 /** The data of some paths of the API, in their order. While a path changes, its old data stays.
  * @param {(string | false | ((ends: AbortSignal) => Promise<unknown>))[]} sources
  * @param {boolean} mayWait False for a part of the page other than the main one.
- * @param {string} topic That of the first path, for a page about one key or service.
+ * @param {LiveOptions} options
  * @returns {Loaded<any>[]} */
-export function useLive(sources, mayWait = true, topic = '') {
+export function useLive(sources, mayWait = true, options = {}) {
   const [all, setAll] = useState(/** @type {(Loaded<unknown> & {path: string})[]} */ ([]));
   const states = [token, generation, isVisible, isPaused, isCrowded].map((it) => it.value);
   useEffect(() => {
@@ -121,7 +125,7 @@ export function useLive(sources, mayWait = true, topic = '') {
             const kept = old[at]?.path === String(source) ? old[at] : { path: String(source) };
             return Object.assign([...old], { [at]: { ...kept, ...change } });
           }),
-        topic,
+        options,
       );
     });
     return () => control.abort();

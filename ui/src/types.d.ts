@@ -41,8 +41,13 @@ type Column<Row> = {
   class?: string;
 };
 
-/** How many nodes or instances of a row pass without any check. The UI adds it, once it knows. */
-type CheckCoverage = { Unchecked?: number };
+/** The UI adds these to a row, once it knows them. */
+type CheckCoverage = {
+  /** How many of its nodes or instances pass without any check. */
+  Unchecked?: number;
+  /** True if it does not pass only because a check has not run yet. */
+  IsPending?: boolean;
+};
 
 type Check = {
   Node: string;
@@ -81,31 +86,6 @@ type Balanced = {
   P99: string;
 };
 type Balancer = { Listen: string; Service: string; Filter: string; Instances: Balanced[] };
-type RouteRow = {
-  Service: string;
-  Origin: string;
-  Protocol: string;
-  Listeners: string[];
-  Condition: string;
-  Steps: string[];
-  Action: string;
-  Closed: boolean;
-};
-type RouteWarning = {
-  Service: string;
-  Subject: string;
-  Problem: string;
-  Effect: string;
-  Instances?: string;
-};
-type FrontDoor = {
-  Listeners: { Name: string; Address: string }[];
-  Problems: string[];
-  Routes: RouteRow[];
-  RouteCount: number;
-  Warnings: RouteWarning[];
-  WarningCount: number;
-};
 
 type Connection = { Server: string; Leader: string };
 type RaftServer = { ID: string; Node: string; Address: string; Leader: boolean; Voter: boolean };

@@ -105,6 +105,30 @@ test('the check of its node does not make an instance passing', async (t) => {
   await page.sees('1 of 1 instances pass');
 });
 
+test('a check that has not run yet has not failed, unlike one that is silently critical', async (t) => {
+  await east.put('agent/service/register', { Name: 'fresh', Check: { TTL: '1h' } });
+  await east.register('silent', { status: 'critical' });
+  await until('the catalog has it', async () => (await east.get('health/checks/fresh')).length);
+  const page = await tab(t, 'east/services');
+  await assertState(page.row('fresh'), 'not run yet');
+  assert.equal(await page.row('fresh').locator('.critical').count(), 0);
+  await page.row('silent').locator('.state.critical').waitFor();
+  await page.navigate('east/nodes/east-1');
+  for (const row of [0, 1]) await assertState(page.row('fresh').nth(row), 'not run yet');
+  await page.navigate('east/services/fresh');
+  await assertState(page.locator('.instance'), 'not run yet');
+  await page.sees('has not run yet.');
+  assert.equal(await page.locator('main .critical').count(), 0);
+  await assertSound(page);
+
+  await east.put('agent/check/pass/service:fresh');
+  await assertState(page.locator('.instance'), 'passing');
+  await east.put('agent/check/fail/service:fresh');
+  await page.locator('.instance > .state.critical').waitFor();
+  await page.settle();
+  assert.equal(await page.getByText('not run yet').count(), 0);
+});
+
 test('a node turns green with its first check, and not while that is unknown', async (t) => {
   const node = { Node: 'late', Address: '10.0.0.8' };
   await east.put('catalog/register', node);

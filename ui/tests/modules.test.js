@@ -59,6 +59,42 @@ test('every text has a translation with the same values, and no translation is u
   for (const text of texts) assert.deepEqual(values(chinese[text]), values(text), text);
 });
 
+/** The codes that serde gives the variants of an enum. */
+function codesOf(file, name) {
+  const code = readFileSync(new URL(`../../crates/core/${file}`, import.meta.url), 'utf8');
+  const [, body] = code.match(new RegExp(`^pub enum ${name} {$([^]*?)^}`, 'm'));
+  const variants = [...body.matchAll(/^ {4}([A-Z]\w*)/gm)].map(([, variant]) => variant);
+  return variants.map((variant) => variant.replace(/\B[A-Z]/g, '-$&').toLowerCase());
+}
+
+// The test above then ensures that each of these texts is in Chinese too.
+test('the UI words every kind, reason, cause and part that the program has', () => {
+  const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
+  const kinds = read('../../crates/core/diagnosis/src/report/kind.rs').matchAll(
+    /^ {4}\w+ "(.*)"$/gm,
+  );
+  const reasons = 'diagnosis/src/report/reason.rs';
+  for (const [file, codes] of [
+    ['now/kinds.js', [...kinds].map(([, kind]) => kind)],
+    ['now/reasons.js', codesOf(reasons, 'Reason')],
+    ['now/unchecked.js', codesOf('diagnosis/src/report/unchecked.rs', 'UncheckedReason')],
+    ['service/causes.js', codesOf(reasons, 'CallFailure')],
+    ['outcomes/causes.js', codesOf('outcomes/src/cause.rs', 'Cause')],
+    ['outcomes/causes.js', codesOf('outcomes/src/cause.rs', 'TokenUse')],
+    ['outcomes/causes.js', codesOf('outcomes/src/activity.rs', 'Part')],
+  ]) {
+    assert(codes.length > 5, file);
+    const source = read(`../src/${file}`);
+    // `observed` stands for all causes, and the other two for what nobody can word.
+    const worded = codes.filter((code) => !['observed', 'unknown', 'other'].includes(code));
+    assert.deepEqual(
+      worded.filter((code) => !source.includes(`case '${code}':`)),
+      [],
+      file,
+    );
+  }
+});
+
 test('a text gives its values only to a template of its form', () => {
   const template = '{reason}: {count} calls from {name} failed';
   assert.deepEqual(valuesIn('slow: 3 calls from a failed b failed', template), {

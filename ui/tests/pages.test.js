@@ -174,8 +174,10 @@ test('the script of a rare page is loaded by its first visit', async (t) => {
   await page.sees('a1');
   for (const [section, script, title] of [
     ['acls', 'pages/access.js', 'Access'],
+    ['balancers', 'front-door/page.js', 'Load balancers'],
     ['config', 'mesh/config.js', 'Configuration entries'],
     ['datacenters', 'pages/datacenters.js', 'Datacenters'],
+    ['kv', 'keys/page.js', 'Keys'],
     ['queries', 'pages/queries.js', 'Prepared queries'],
   ]) {
     await Promise.all([page.waitForRequest(`**/src/${script}`), page.navigate(`dc1/${section}`)]);

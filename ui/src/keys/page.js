@@ -267,7 +267,7 @@ function Key({ name, isEditing }) {
   const [loaded] = useLive(
     [fitsPath(name) ? `kv/${encodePath(name)}` : () => read(name, false)],
     true,
-    `key:${name}`,
+    { topic: `key:${name}` },
   );
   const [error, run] = useAction();
   const row = loaded.data?.[0] ?? null;

@@ -3,6 +3,7 @@ import { html, signal, useLayoutEffect, useMemo, useRef, useState } from '../lib
 import { neutral, note, state } from '../parts/basics.js';
 import { useUnchecked } from '../parts/checked.js';
 import { nameWidth, shorten } from '../parts/drawing.js';
+import { pendingState } from '../parts/pending.js';
 import { latestRate, shortNumber } from '../parts/rate.js';
 import { here, settings } from '../route.js';
 import { duration, t, visible } from '../text.js';
@@ -52,6 +53,7 @@ export const quiet = (text) => html`
  * its instances are known to have checks. @param {MeshService | undefined} service */
 export function healthOf(service) {
   if (!service) return quiet(t('unknown'));
+  if (service.IsPending) return pendingState();
   const isUnproven = service.Status === 'passing' && service.Unchecked !== 0;
   return isUnproven ? neutral(t('not failing')) : state(service.Status);
 }
@@ -128,7 +130,7 @@ function Box({ node: { name, datacenter, others }, text, rect, service, isFocus,
     `;
   return html`
     <a
-      class="box ${service?.Status ?? ''}"
+      class="box ${service?.IsPending ? '' : (service?.Status ?? '')}"
       style=${pixels(rect)}
       href=${focusLink(name)}
       title=${visible(name)}

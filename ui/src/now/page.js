@@ -22,7 +22,10 @@ export function NowPage() {
   // Without servers, further requests would only occupy the browser's few connections.
   const hasServers = diagnosis?.Unchecked.every((gap) => gap.Reason !== 'no-servers');
   return html`
-    <${Head} title=${headline(loaded)} />
+    <${Head}
+      title=${headline(loaded)}
+      note=${!!diagnosis?.Muted && t('{n} muted', { n: diagnosis.Muted })}
+    />
     ${refusal(loaded)}
     ${
       hasServers &&
@@ -34,7 +37,7 @@ export function NowPage() {
       diagnosis &&
       html`
         <${Problems} diagnosis=${diagnosis} />
-        <${UncheckedAreas} gaps=${diagnosis.Unchecked} />
+        <${UncheckedAreas} gaps=${[...diagnosis.Unchecked, ...(diagnosis.Caveats ?? [])]} />
       `
     }
     <${KnownServices} />
@@ -50,7 +53,8 @@ export function NowPage() {
 
 /** An old diagnosis is not good news. @param {Loaded<Diagnosis>} loaded */
 function headline({ data, error }) {
-  if (data?.Total) return t('{n} thing needs you|{n} things need you', { n: data.Total });
+  const n = data ? data.Total - (data.Muted ?? 0) : 0;
+  if (n > 0) return t('{n} thing needs you|{n} things need you', { n });
   if (!data || error) return t('Now');
   return data.Status === 'well' ? t('All is well') : t('Not everything could be checked');
 }

@@ -4,9 +4,13 @@ interface Diagnosis {
   Datacenter: string;
   Status: 'well' | 'warning' | 'critical' | 'unknown';
   Total: number;
+  /** How many of `Total` are muted. They come last. */
+  Muted?: number;
   Problems: Problem[];
   Omitted: { Kind: string; Severity: Health; Count: number }[];
   Unchecked: Unchecked[];
+  /** Gaps that do not change `Status`. */
+  Caveats?: Unchecked[];
 }
 
 interface Problem {
@@ -14,7 +18,17 @@ interface Problem {
   Kind: string;
   Severity: Health;
   Summary: string;
+  /** In English, with `Error`. */
   Cause: string;
+  /** Absent from an older server. */
+  Reason?: ProblemReason;
+  Error?: string;
+  Part?: string;
+  Activity?: string;
+  Attempts?: number;
+  Failures?: number;
+  /** The failing requests that this problem explains. */
+  Requests?: { Part: string; Service?: string; Attempts?: number; Failures?: number }[];
   Output?: string;
   Since?: string;
   NextStep: string;
@@ -35,12 +49,59 @@ interface Problem {
   Affected?: SomeNames;
   Callers?: SomeNames;
   Calls?: string;
+  CallsReason?: ProblemReason;
   Copies?: SomeNames;
+  Mute?: Mute;
+}
+
+/** The other fields depend on `Code`. */
+interface ProblemReason extends OutcomeCause {
+  Server?: string;
+  Servers?: SomeNames;
+  Voters?: number;
+  Expected?: number;
+  Entries?: number;
+  Silent?: SomeNames;
+  Gossiping?: SomeNames;
+  Unwritable?: SomeNames;
+  Empty?: SomeNames;
+  Found?: SomeNames;
+  Own?: number | SomeNames;
+  Other?: SomeNames;
+  Others?: NamedCount[];
+  Copies?: NamedCount[];
+  Releases?: { Release: string; Nodes: SomeNames }[];
+  Passing?: number;
+  Failure?: string;
+  Caller?: string;
+  Failures?: number;
+  Attempts?: number;
+  By?: string;
+  Denied?: number;
+  ValidFrom?: string;
+  LastStart?: string;
+  IsCatalogFrozen?: boolean;
+  IsDetectedThere?: boolean;
+  IsWithdrawn?: boolean;
+  IsAfterMove?: boolean;
+  MayStop?: boolean;
+  CouldElect?: boolean;
+}
+
+interface NamedCount {
+  Name: string;
+  Count: number;
+}
+
+interface Mute {
+  Reason?: string;
+  Until: string;
+  By?: string;
 }
 
 /** The first few names, and the number of all. */
 interface SomeNames {
-  Names: string[];
+  Names?: string[];
   Count: number;
 }
 

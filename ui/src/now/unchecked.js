@@ -23,9 +23,10 @@ export const UncheckedAreas = ({ gaps }) =>
 /** @param {Unchecked} gap */
 function sentence(gap) {
   const why = reason(gap);
-  return why
-    ? rich('{why} Affects: {areas}.', { why, areas: areaNames(gap.Areas) })
-    : user(gap.Summary, 600);
+  const isAboutReports =
+    gap.Detail === 'reports' && !['not-asked', 'not-reported'].includes(gap.Reason);
+  const areas = isAboutReports ? t('the reports of agents and balancers') : areaNames(gap.Areas);
+  return why ? rich('{why} Affects: {areas}.', { why, areas }) : user(gap.Summary, 600);
 }
 
 /** Nothing for a reason of a later release. @param {Unchecked} gap @returns {View} */
@@ -35,7 +36,7 @@ function reason({ Reason, Detail = '' }) {
   `;
   switch (Reason) {
     case 'permission':
-      return Detail.startsWith('operator')
+      return Detail === 'operator:read'
         ? rich('The token lacks {name}.', { name })
         : rich('The token lacks {name} for some or all names.', { name });
     case 'blocked':
@@ -52,6 +53,8 @@ function reason({ Reason, Detail = '' }) {
       return t('The server that answers lacks recent changes.');
     case 'not-reported':
       return rich('Envoy reports no calls, and runs on {name}.', { name });
+    case 'too-many-failures':
+      return t('There is no room for all failures.');
     case 'not-asked':
       return rich('The datacenter {name} has not been asked yet.', { name });
   }

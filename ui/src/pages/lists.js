@@ -57,9 +57,9 @@ const passingColumn = () => ({
   title: t('passing'),
   class: 'number',
   text: (row) => row.Instances.Passing,
-  cell: ({ Instances, Unchecked }) => [
+  cell: ({ Instances, Unchecked, IsPending }) => [
     t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
-    share(Instances, Unchecked ?? Instances.Passing),
+    share(Instances, Unchecked ?? Instances.Passing, Number(!!IsPending)),
   ],
 });
 

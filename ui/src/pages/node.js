@@ -13,6 +13,7 @@ import {
   state,
 } from '../parts/basics.js';
 import { stateOf, useUnchecked } from '../parts/checked.js';
+import { pendingState, usePendingChecks } from '../parts/pending.js';
 import { PAGE_ROWS, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
 import { toWrite } from '../permissions.js';
 import { fitsPath, instanceLink, isAway, query } from '../route.js';
@@ -39,6 +40,7 @@ export function NodePage({ name }) {
   const member = members.data?.[0];
   /** @type {Check[]} */
   const rows = checks.data?.Rows ?? [];
+  const pending = usePendingChecks(rows);
   const isOut = [node?.Problem, ...rows].some((it) => it?.CheckID === '_node_maintenance');
   /** @type {Column<Instance>[]} */
   const instanceColumns = [
@@ -69,7 +71,7 @@ export function NodePage({ name }) {
     {
       title: t('health'),
       cell: (row) => [
-        state(row.Status),
+        pending.has(row) ? pendingState() : state(row.Status),
         html`
           <br />
           <span class="quiet">${since(row)}</span>
@@ -133,6 +135,7 @@ export function NodePage({ name }) {
       html`
         ${
           node.Problem &&
+          !node.IsPending &&
           html`
             <p
               class="notice ${node.Problem.CheckID === '_node_maintenance' ? 'warning' : node.Status}"

@@ -5,8 +5,9 @@ import { useEffect, useState } from '../lib.js';
 import { query } from '../route.js';
 import { t } from '../text.js';
 import { filterString, isMaintenance, neutral, state } from './basics.js';
+import { pendingState, usePendingChecks } from './pending.js';
 
-/** @typedef {{Name?: string, Node?: string, ID?: string, Status: Health, Instances?: Counts | number}} HealthRow */
+/** @typedef {{Name?: string, Node?: string, ID?: string, Status: Health, Instances?: Counts | number, Problem?: Check | null}} HealthRow */
 /** @typedef {'nodes' | 'services' | 'instances'} HealthList */
 
 /** The names of one request, as part of its URL. Reverse proxies often allow 8 kB for all of it. */
@@ -88,12 +89,22 @@ export function useUnchecked(list, rows, version, params = {}) {
       isWanted = false;
     };
   }, [version, rows?.map(keyOf).join('\n')]);
-  return rows?.map((row) => ({ ...row, Unchecked: known.get(keyOf(row)) }));
+  const pending = usePendingChecks(rows?.flatMap((row) => row.Problem ?? []) ?? []);
+  return rows?.map((row) => ({
+    ...row,
+    Unchecked: known.get(keyOf(row)),
+    IsPending: !!row.Problem && failingOf(row) === 1 && pending.isOnlyCause(row.Problem),
+  }));
 }
+
+/** A row names only one problem, which says nothing about other instances. @param {HealthRow} row */
+const failingOf = ({ Instances }) =>
+  typeof Instances === 'object' ? Instances.Warning + Instances.Critical : 1;
 
 /** The state of a node, an instance or a service. It is green only if all of it is checked.
  * @param {HealthRow & CheckCoverage} row */
 export function checkedState(row) {
+  if (row.IsPending) return pendingState();
   if (row.Status !== 'passing' || row.Unchecked === 0) return state(row.Status);
   return neutral(row.Unchecked === passingOf(row) ? t('not checked') : t('not failing'));
 }

@@ -163,10 +163,16 @@ export function statusTabs(counts) {
   `;
 }
 
-/** @param {Counts} counts @param {number} unchecked Those of the passing that have no check. */
-export const share = ({ Passing, ...failing }, unchecked = 0) => html`
+/** @param {Counts} counts @param {number} unchecked Those of the passing that have no check.
+ * @param {number} pending Those of the critical whose check has not run yet. */
+export const share = ({ Passing, Warning, Critical }, unchecked = 0, pending = 0) => html`
   <span class="share" aria-hidden="true">
-    ${Object.entries({ Passing: Passing - unchecked, Neutral: unchecked, ...failing }).map(
+    ${Object.entries({
+      Passing: Passing - unchecked,
+      Neutral: unchecked + pending,
+      Warning,
+      Critical: Critical - pending,
+    }).map(
       ([name, count]) =>
         count > 0 &&
         html`

@@ -5,6 +5,7 @@ import { refresh, useLive } from '../live.js';
 import { deregister, drain, maintain } from '../pages/actions.js';
 import { Write, facts, failure, note, state } from '../parts/basics.js';
 import { hasOwnCheck } from '../parts/checked.js';
+import { pendingState } from '../parts/pending.js';
 import { canWrite, toWrite } from '../permissions.js';
 import { isAway, named, serviceLink, settings } from '../route.js';
 import { clock, seconds, t, user } from '../text.js';
@@ -19,8 +20,9 @@ const META_VALUE_CHARS_MAX = 512;
 const RUNS_PACE_MS_MIN = 10_000;
 const RUNS_PACE_MS_MAX = 60_000;
 
-/** @param {{service: string, instance: WhyInstance, at: number}} props */
-export function Details({ service, instance, at }) {
+/** @param {{service: string, instance: WhyInstance, at: number,
+ *   pending: import('../parts/pending.js').PendingChecks}} props */
+export function Details({ service, instance, pending, at }) {
   const { Node, ID, Checks } = instance;
   const has = (/** @type {string} */ id) => Checks.some((it) => it.CheckID === id);
   const [isOut, isDrained] = [has(`_service_maintenance:${ID}`), has(`_service_drain:${ID}`)];
@@ -40,6 +42,7 @@ export function Details({ service, instance, at }) {
       ${Checks.slice(0, CHECKS_MAX).map((check) =>
         checkLine(
           check,
+          pending.has({ ...check, Node }) ? pendingState() : state(check.Status),
           check.Runs ? runs(check.Runs, at) : runs(remote.data?.[check.CheckID], remote.at),
         ),
       )}
@@ -118,10 +121,10 @@ function registration(instance) {
   ]);
 }
 
-/** @param {WhyCheck} check @param {View} times */
-const checkLine = ({ CheckID, Name, ServiceID, Status, Output, Notes }, times) => html`
+/** @param {WhyCheck} check @param {View} shownState @param {View} times */
+const checkLine = ({ CheckID, Name, ServiceID, Output, Notes }, shownState, times) => html`
   <div key=${CheckID} class="instance-check">
-    ${state(Status)}
+    ${shownState}
     <div>
       <b>${user(Name)}</b>
       <span class="quiet">${' '}${!ServiceID && `${t('of the node')} `}${times}</span>

@@ -1,8 +1,9 @@
 // The instances of a service: what each is, who gets it, and if not, why not.
+import { whyOut } from '../front-door/ejected.js';
 import { html } from '../lib.js';
-import { whyOut } from '../pages/balancers.js';
 import { bold, neutral, nodeAnchor, note, since, state, tagList } from '../parts/basics.js';
 import { hasOwnCheck } from '../parts/checked.js';
+import { pendingState } from '../parts/pending.js';
 import { go, here, param } from '../route.js';
 import { rich, t, user } from '../text.js';
 import { Details, sidecarAnchor } from './details.js';
@@ -12,7 +13,8 @@ import { joined } from './matches.js';
 const META_MAX = 4;
 const REASONS_MAX = 10;
 
-/** @typedef {{service: string, why: Why, at: number, failing: Check[]}} InstanceContext */
+/** @typedef {{service: string, why: Why, at: number, failing: Check[], pending: PendingChecks}} InstanceContext */
+/** @typedef {import('../parts/pending.js').PendingChecks} PendingChecks */
 
 /** As in the lists, an unknown status is a warning. @param {{Status: string}[]} checks @returns {Health} */
 function worstOf(checks) {
@@ -31,6 +33,22 @@ export const hasFailingSidecar = (instance) => statusOf(instance) !== worstOf(in
 export const isUnchecked = (instance) =>
   !hasOwnCheck(instance.ID, instance.Checks) && statusOf(instance) === 'passing';
 
+/** @param {WhyInstance} instance */
+export const checksOf = ({ Node, Checks }) => Checks.map((check) => ({ ...check, Node }));
+
+/** True if it does not pass only because a check has not run yet.
+ * @param {WhyInstance} instance @param {PendingChecks} pending */
+export function isPending(instance, pending) {
+  const others = checksOf(instance).filter((check) => !pending.has(check));
+  return others.length < instance.Checks.length && worstOf(others) === 'passing';
+}
+
+/** @param {WhyInstance} instance @param {PendingChecks} pending */
+function instanceState(instance, pending) {
+  if (isPending(instance, pending)) return pendingState();
+  return isUnchecked(instance) ? neutral(t('not checked')) : state(statusOf(instance));
+}
+
 /** The worst come first. @param {WhyInstance} instance */
 const rank = (instance) => ['critical', 'warning', 'passing'].indexOf(statusOf(instance));
 
@@ -44,21 +62,23 @@ export const instanceList = (context) =>
   `;
 
 /** @param {WhyInstance} instance @param {InstanceContext} context */
-function instanceItem(instance, { service, why, at, failing }) {
+function instanceItem(instance, { service, why, at, failing, pending }) {
   const { Node, ID, DNS, Passing, Sidecar } = instance;
   const key = `${Node}/${ID}`;
   const isOpen = param('open') ? param('open') === key : why.Instances.length === 1;
   const balanced = why.Balancers?.flatMap(({ Listen, Instances }) =>
     Instances.filter((it) => it.Node === Node && it.ID === ID).map((it) => ({ Listen, ...it })),
   );
-  const lines = problems(instance, { balanced, failing, at });
+  const lines = problems(instance, { balanced, failing, pending, at });
   /** @param {boolean} isIn @param {string} yes @param {string} no */
-  const verdict = (isIn, yes, no) => (isIn ? state('passing', yes) : state('critical', no));
+  function verdict(isIn, yes, no) {
+    if (isIn) return state('passing', yes);
+    return isPending(instance, pending) ? neutral(no) : state('critical', no);
+  }
   return html`
     <li key=${key}>
       <div class="instance">
-        ${isUnchecked(instance) ? neutral(t('not checked')) : state(statusOf(instance))}
-        ${identity(instance)}
+        ${instanceState(instance, pending)} ${identity(instance)}
         <div class="verdicts">
           ${verdict(DNS.In, t('in DNS'), t('not in DNS'))}
           <span title="/v1/health/service?passing">
@@ -96,7 +116,7 @@ function instanceItem(instance, { service, why, at, failing }) {
       ${
         isOpen &&
         html`
-          <${Details} service=${service} instance=${instance} at=${at} />
+          <${Details} service=${service} instance=${instance} pending=${pending} at=${at} />
         `
       }
     </li>
@@ -140,14 +160,16 @@ function identity({ ID, Node, Address, Port, Tags, Meta, Zone, Weight }) {
 
 /** One line for each reason why some clients do not get the instance.
  * @param {WhyInstance} instance
- * @param {{balanced?: (Balanced & {Listen: string})[], failing: Check[], at: number}} known */
-function problems(instance, { balanced = [], failing, at }) {
+ * @param {{balanced?: (Balanced & {Listen: string})[], failing: Check[], pending: PendingChecks, at: number}} known */
+function problems(instance, { balanced = [], failing, pending, at }) {
   const { DNS, Passing, Sidecar } = instance;
   const reasons = new Map(
     [...DNS.Reasons, ...Passing.Reasons].map((it) => [JSON.stringify(it), it]),
   );
   const lines = [
-    ...[...reasons.values()].slice(0, REASONS_MAX).map((it) => explain(it, instance, failing)),
+    ...[...reasons.values()]
+      .slice(0, REASONS_MAX)
+      .map((it) => explain(it, instance, { failing, pending })),
     ...[...(DNS.Notes ?? []), ...(Passing.Notes ?? [])].map((text) => user(text, 400)),
   ];
   if (Sidecar && hasFailingSidecar(instance)) {
@@ -160,13 +182,13 @@ function problems(instance, { balanced = [], failing, at }) {
   return [...lines, ...ejected.map((it) => [`${it.Listen}: `, whyOut(it, at)])];
 }
 
-/** @param {Reason} reason @param {WhyInstance} instance @param {Check[]} failing */
+/** @param {Reason} reason @param {WhyInstance} instance @param {Pick<InstanceContext, 'failing' | 'pending'>} known */
 function explain(
   { Kind, CheckID, Notes = '', Status = '', Tag = '', Why = '' },
   instance,
-  failing,
+  { failing, pending },
 ) {
-  const check = instance.Checks.find((it) => it.CheckID === CheckID);
+  const check = checksOf(instance).find((it) => it.CheckID === CheckID);
   const listed = failing.find((it) => it.CheckID === CheckID && it.Node === instance.Node);
   const values = { name: bold(check?.Name ?? Tag), status: state(Status), notes: user(Notes) };
   if (Kind === 'node-maintenance') return rich('Its node is in maintenance. {notes}', values);
@@ -175,6 +197,7 @@ function explain(
   if (Kind === 'not-in-catalog') return t('Its agent has not written it to the catalog yet.');
   if (!check) return user(Why, 400);
   if (check.CheckID.startsWith('_service_drain:')) return t('It is drained.');
+  if (pending.has(check)) return rich('The check {name} has not run yet.', values);
   return html`
     ${Kind === 'node-check' ? rich('The check {name} of its node is {status}', values) : rich('Its check {name} is {status}', values)}
     <span class="quiet">${' '}${listed && since(listed)}</span>

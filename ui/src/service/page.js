@@ -1,5 +1,6 @@
 // One service: its instances, who calls it, where its requests go, and who may call it.
 import { get, inDatacenter } from '../api.js';
+import { closedNotices, servedRoutes, useFrontDoors, warningNotices } from '../front-door/doors.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { ServicePlot } from '../pages/trends.js';
@@ -13,6 +14,7 @@ import {
   refusal,
   state,
 } from '../parts/basics.js';
+import { usePendingChecks } from '../parts/pending.js';
 import { Field, PAGE_ROWS, offset, pager, share, sum, useKeptFocus } from '../parts/table.js';
 import { lacks } from '../permissions.js';
 import {
@@ -27,8 +29,19 @@ import {
 } from '../route.js';
 import { relative, rich, seconds, t, user } from '../text.js';
 import { failingCalls } from './calls.js';
-import { hasFailingSidecar, instanceList, isUnchecked, statusOf } from './instances.js';
+import {
+  checksOf,
+  hasFailingSidecar,
+  instanceList,
+  isPending,
+  isUnchecked,
+  statusOf,
+} from './instances.js';
 import { isInMesh, meshSections, outsideMesh, useHiddenSidecars, useMesh } from './mesh.js';
+import { failingRequests, recentRequests, serviceRoutes } from './requests.js';
+
+/** Many people keep this page open, and the routes of a service rarely change. */
+const ROUTES_PACE_MS = 15_000;
 
 /** @param {{name: string}} props */
 export function ServicePage({ name }) {
@@ -42,13 +55,21 @@ export function ServicePage({ name }) {
       `list/checks${query({ service: name, node, status: 'failing', limit: 2 * PAGE_ROWS })}`,
     ],
     true,
-    `service:${name}`,
+    { topic: `service:${name}` },
   );
+  /** @type {Loaded<ActivityList>[]} */
+  const [activity] = useLive([`status/activity${query({ service: name })}`], false);
+  const routes = useFrontDoors(
+    { service: name, limit: PAGE_ROWS },
+    { isMain: false, paceMs: ROUTES_PACE_MS },
+  );
+  const doors = routes.data?.FrontDoors ?? [];
   const mesh = useMesh(name);
   useKeptFocus();
   const data = /** @type {Why | undefined} */ (why.data);
   const instances = data?.Instances ?? [];
   const isWhole = !node && !id && instances.length >= (data?.Total ?? 0);
+  const pending = usePendingChecks(instances.flatMap(checksOf));
   const counts = useCounts(name, why, isWhole);
   const owner = instances.find((instance) => instance.SidecarOf)?.SidecarOf;
 
@@ -57,11 +78,13 @@ export function ServicePage({ name }) {
   const isRoute =
     !!data && !data.Known && !data.Removed && !why.isPartial && mesh.routedAway !== 'none';
   return html`
-    <${Head} title=${name} note=${summary(counts, isWhole ? instances : [])}>
+    <${Head} title=${name} note=${summary(counts, isWhole ? instances : [], pending)}>
       ${dashboard('service', name)}
       <${Field} name="tag" label=${t('Query with a tag')} />
     <//>
-    ${refusal(why)} ${failingCalls(name, mesh.traffic)} ${owner && sidecarNotice(owner)}
+    ${refusal(why)} ${closedNotices(servedRoutes(doors))} ${warningNotices(doors)}
+    ${failingRequests(activity.data)} ${failingCalls(name, mesh.traffic)}
+    ${owner && sidecarNotice(owner)}
     ${isRoute ? routeNotice(mesh) : data && !data.Known && (why.isPartial ? hiddenNotice() : !mesh.isChainPending && unknown(name, data))}
     ${hidesSidecars && hiddenSidecarsNotice()} ${hasMesh && contents()}
     ${
@@ -70,11 +93,13 @@ export function ServicePage({ name }) {
         <p><a href=${serviceLink(name)}>${t('Show all instances')}</a></p>
       `
     }
-    ${data && instanceList({ service: name, why: data, at: why.at ?? 0, failing: failing.data?.Rows ?? [] })}
+    ${data && instanceList({ service: name, why: data, at: why.at ?? 0, failing: failing.data?.Rows ?? [], pending })}
     ${data && pager(data.Total, instances.length)}
     ${instances.length > 0 && note(why.isPartial && t('Access control hides some instances.'))}
     ${instances.length > 0 && note(!isAway && lacks('agent:read') && t('To see its load balancers, you need agent:read.'))}
     ${note(data?.SidecarsUnknown && t('Its sidecars could not be read, and are not counted.'))}
+    ${data && !owner && recentRequests(activity)} ${serviceRoutes(doors)}
+    ${note(!!routes.data?.Errors?.length && t('Some front doors could not be asked for their routes.'))}
     ${data && hasMesh && meshSections(name, mesh, isRoute)}
     ${
       data &&
@@ -112,17 +137,20 @@ function useCounts(name, { data, at }, isWhole) {
   return { Passing: count('passing'), Warning: count('warning'), Critical: count('critical') };
 }
 
-/** @param {Counts | undefined} counts @param {WhyInstance[]} instances */
-function summary(counts, instances) {
+/** @param {Counts | undefined} counts @param {WhyInstance[]} instances
+ * @param {import('../parts/pending.js').PendingChecks} pending */
+function summary(counts, instances, pending) {
   if (!counts || !sum(counts)) return null;
   const n = instances.filter(hasFailingSidecar).length;
   const unchecked = instances.filter(isUnchecked).length;
+  const waiting = instances.filter((instance) => isPending(instance, pending)).length;
   return html`
     <span class="service-summary">
       <span>
-        ${t('{n} of {total} instances pass', { n: counts.Passing, total: sum(counts) })}${share(counts, unchecked)}
+        ${t('{n} of {total} instances pass', { n: counts.Passing, total: sum(counts) })}${share(counts, unchecked, waiting)}
       </span>
       ${unchecked > 0 && neutral(t('{n} not checked', { n: unchecked }))}
+      ${waiting > 0 && neutral(t('{n} not run yet', { n: waiting }))}
       ${counts.Warning > 0 && state('warning', t('{n} with a warning', { n: counts.Warning }))}
       ${n > 0 && state('critical', t('{n} sidecar fails|{n} sidecars fail', { n }))}
     </span>

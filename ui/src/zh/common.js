@@ -137,8 +137,6 @@ export default {
   'The gossip pool has no living Consul server.': 'gossip 池中没有仍在运行的 Consul 服务器。',
   'If a move is under way, finish or undo it with tribune migrate run or back.':
     '如果迁移正在进行，请用 tribune migrate run 或 back 完成或撤销。',
-  'Agents may choose them. Writes fail while they could elect a leader.':
-    'agent 可能会选用它们。只要它们能选出 leader，写入就会失败。',
   'Stop them, and keep them from starting again.': '请停止它们，并防止其再次启动。',
   'Not all servers serve Consul’s agents.': '并非所有服务器都为 Consul agent 提供服务。',
   'serve_consul_agents is not set on {names}.': '{names} 上未设置 serve_consul_agents。',
@@ -160,12 +158,6 @@ export default {
     '请用 tribune migrate run 迁入数据，或恢复备份后运行 tribune operator mode -set=serving。',
   'If the cluster that you asked is the stray one, stop its servers, and run tribune force-leave for each. Keep the other cluster running.':
     '如果当前查询的集群是误入的，请停止其服务器，并对每台服务器运行 tribune force-leave。请让另一个集群继续运行。',
-  'The mode is withdrawn, and Consul’s servers are in the gossip pool.':
-    '当前模式为 withdrawn，且 gossip 池中有 Consul 服务器。',
-  'If a move is under way, finish or undo it with tribune migrate run or back. If the way back is complete, you can stop this cluster’s servers.':
-    '如果迁移正在进行，请用 tribune migrate run 或 back 完成或撤销。如果已完成回迁，可以停止此集群的服务器。',
-  'The catalog does not change in standby. Once this cluster serves, start the agent or run tribune force-leave.':
-    '待命期间目录不会变化。此集群恢复服务后，请启动该 agent 或运行 tribune force-leave。',
   'Backups are late.': '备份已逾期。',
   'One every {time}.': '每 {time} 一次。',
   'Certificates of this agent': '此 agent 的证书',

@@ -3,6 +3,8 @@ import common from './common.js';
 import keys from './keys.js';
 import mesh from './mesh.js';
 import now from './now.js';
+import outcomes from './outcomes.js';
+import reasons from './reasons.js';
 import service from './service.js';
 
-export default { ...common, ...keys, ...mesh, ...now, ...service };
+export default { ...common, ...keys, ...mesh, ...now, ...outcomes, ...reasons, ...service };

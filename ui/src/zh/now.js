@@ -5,21 +5,11 @@ export default {
   'Check “{check}” of {id} on node {node}: {output}':
     '节点 {node} 上 {id} 的检查“{check}”：{output}',
   'This agent reaches no server.': '此 agent 无法连接任何服务器。',
-  'Check the servers, the firewall and TLS. SIGHUP reloads without servers.':
-    '请检查服务器、防火墙和 TLS。没有服务器时可用 SIGHUP 重新加载。',
   'The servers have no leader, or this one cannot reach it, so writes fail.':
     '服务器没有 leader，或此服务器无法连接 leader，写入会失败。',
-  'Start the servers that have failed, or repair the links to them.':
-    '请启动故障的服务器，或修复与它们的连接。',
   'The server {name} is not healthy.': '服务器 {name} 不健康。',
   'Start or repair it before you stop any other server.': '请先启动或修复它，再停止其他服务器。',
-  'The clock of the server {name} differs from the others.':
-    '服务器 {name} 的时钟与其他服务器不一致。',
-  'Correct its clock, because it dates and checks certificates and tokens.':
-    '请校正它的时钟，因为证书和令牌的签发与校验都依赖该时钟。',
   'The disk of the server {name} needs attention.': '服务器 {name} 的磁盘需要处理。',
-  'Free some space or repair the disk. The server’s log has the details.':
-    '请释放空间或修复磁盘。详情见该服务器的日志。',
   'The datacenter has too few servers.': '此数据中心的服务器过少。',
   'Add a server, or keep an odd number, set bootstrap_expect to it, and restart.':
     '请添加一台服务器；或保持奇数台，将 bootstrap_expect 设为该数量，然后重启修改过的服务器。',
@@ -27,15 +17,10 @@ export default {
     '节点 {name} 与服务器的连接中断，目录中它的信息可能不准确。',
   'At least {n} nodes are cut off, so the catalog may be wrong about them.':
     '至少 {n} 个节点与服务器的连接中断，目录中它们的信息可能不准确。',
-  'Check TLS and the firewall; its log has the error. Reload it with SIGHUP.':
-    '请检查 TLS 和防火墙，错误详情见其日志。可用 SIGHUP 重新加载它。',
-  'None of its servers answers.': '其所有服务器均无响应。',
   'Check that its servers run, and test the links to them.':
     '请确认其服务器正在运行，并测试与它们的连接。',
   'The datacenter {name} has no leader.': '数据中心 {name} 没有 leader。',
   'Its server answers, but knows no leader.': '其服务器有响应，但找不到 leader。',
-  'Find the servers that have failed there, and start them again.':
-    '请找出该数据中心故障的服务器并重新启动。',
   'Several clusters are named {name}.': '有多个集群都叫 {name}。',
   'Stop or rename all but one of them.': '请只保留一个，停止或重命名其余集群。',
   'The datacenters disagree about which is the primary.': '各数据中心认定的主数据中心不一致。',
@@ -44,13 +29,10 @@ export default {
   'See which one each names, then finish the move or promote one.':
     '请查看各自认定的主数据中心，然后完成迁移或提升其中一个。',
   'Copying from the datacenter {name} does not keep up.': '从数据中心 {name} 的复制未能跟上。',
-  'Test the links and the replication token.': '请测试连接和复制令牌。',
   'Some copied rows differ from those in {name}.': '部分复制的数据与 {name} 中的不一致。',
   'See the rows, and choose which version to keep.': '请查看这些数据，并选择要保留的版本。',
   'The node {name} is lost, with {n} instances.': '节点 {name} 失联，其上有 {n} 个实例。',
   'Its agent does not answer.': '其 agent 没有响应。',
-  'Start its agent again. If the machine is gone for good, remove the node.':
-    '请重新启动其 agent。如果机器已永久下线，请移除该节点。',
   'A check of the node {name} fails.': '节点 {name} 有检查未通过。',
   'Check “{check}”: {output}': '检查“{check}”：{output}',
   'Fix what the check reports on that node.': '请在该节点上修复检查所报告的问题。',
@@ -60,7 +42,6 @@ export default {
   'Find the token. Replace it, or register again with a valid one.':
     '请找到该令牌并更换，或用有效的令牌重新注册。',
   'The node {name} is in maintenance.': '节点 {name} 正在维护。',
-  'When the work is done, end it on that node.': '完成后，请在该节点上结束维护。',
   'The check {name} on {node} is flapping.': '{node} 上的检查 {name} 正在抖动。',
   'Its status has changed at least four times in ten minutes.': '其状态在十分钟内至少变化了四次。',
   'Find out why it changes, or raise its failures_before_critical.':
@@ -78,8 +59,6 @@ export default {
   'Start the proxy on that node, or read its log.': '请在该节点上启动代理，或查看其日志。',
   '{name} has {n} proxies that hang or cannot open a port.':
     '{name} 有 {n} 个代理已挂起或无法打开端口。',
-  'Restart a proxy that hangs. Free a port that is taken, or choose another.':
-    '请重启挂起的代理；如果端口被占用，请释放它或改用其他端口。',
   'Calls to {name} in {datacenter} fail.': '对 {datacenter} 中 {name} 的调用失败。',
   'Calls to {name} fail.': '对 {name} 的调用失败。',
   'Calls from {names} to {name} are denied.': '{names} 对 {name} 的调用被拒绝。',
@@ -87,8 +66,6 @@ export default {
     '请用访问意图允许这些调用，或从调用方移除该上游。',
   'Find the step at which the calls fail.': '请找出调用在哪一步失败。',
   '{name} has {n} proxies that are out of date.': '{name} 有 {n} 个代理的配置已过时。',
-  'Fix what its check says, or restart it, with a new token if needed.':
-    '请修复其检查所报告的问题，或重启代理，必要时使用新令牌。',
   'The node {name} cannot apply its configuration from {prefix}.':
     '节点 {name} 无法应用来自 {prefix} 的配置。',
   '{n} nodes cannot apply their configuration from {prefix}.':
@@ -114,10 +91,7 @@ export default {
     '{names} 上的负载均衡器拒绝了 {name} 的标签。',
   'Correct the tags of the service, or the settings of the balancer.':
     '请更正该服务的标签或负载均衡器的设置。',
-  'Fix the cause. The balancer tries again by itself.': '请排除原因，负载均衡器会自动重试。',
   'It has not been renewed or replaced.': '它尚未续期或更换。',
-  'Find its file on that node, replace it, and send the agent SIGHUP.':
-    '请在该节点上找到并更换证书文件，然后向 agent 发送 SIGHUP。',
   'The root of the built-in CA is valid until {day}.': '内置 CA 的根证书有效期至 {day}。',
   'The leader has not replaced it at half of its life.': 'leader 未在其有效期过半时更换它。',
   'Replace the root. If that fails, the error says why.':
@@ -129,13 +103,7 @@ export default {
     '内置 CA 的旧根证书因 {name} 而仍受信任。',
   'That datacenter does not answer, and may still use the root.':
     '该数据中心没有响应，可能仍在使用该根证书。',
-  'Bring that datacenter back. If it is gone for good, remove it.':
-    '请恢复该数据中心。如果它已永久下线，请将其移除。',
   'The last backup failed.': '上次备份失败。',
-  'Repair the destination. The leader tries again within a minute.':
-    '请修复备份目标。leader 会在一分钟内重试。',
-  'Give every server the same backup block, and read the leader’s log.':
-    '请为每台服务器配置相同的 backup 块，并查看 leader 的日志。',
   'The agents run {n} different releases.': '各 agent 运行着 {n} 个不同的版本。',
   'Finish the upgrade, servers first.': '请完成升级，先升级服务器。',
   '{n} things need you': '有 {n} 件事需要处理',
@@ -174,4 +142,37 @@ export default {
   'releases': '版本',
   'datacenters': '数据中心',
   'copies': '副本',
+  'Mute this problem?': '静默此问题？',
+  'It stays in the list, but no longer changes the verdict or the exit code of “tribune status”.':
+    '它仍会留在列表中，但不再影响总体结论和“tribune status”的退出码。',
+  'Ends': '结束时间',
+  'after {time}, at {end}': '{time}后，即 {end}',
+  'Mute': '静默',
+  'Muted until {time}.': '已静默至 {time}。',
+  'Unmute this problem?': '取消静默此问题？',
+  'Unmute': '取消静默',
+  'Unmute all problems of the kind {kind}?': '取消静默所有 {kind} 类问题？',
+  'This problem is still muted, because its whole kind is.':
+    '此问题仍处于静默状态，因为整类问题都已静默。',
+  'Unmute all': '全部取消静默',
+  'Muted by {name} until {time}.': '已由 {name} 静默至 {time}。',
+  'Reason: {reason}': '原因：{reason}',
+  '{n} muted': '{n} 个已静默',
+  'muted': '已静默',
+  'Reason': '原因',
+  'The clock of {name} differs from the others.': '{name} 的时钟与其他机器不一致。',
+  'The disk of the node {name} needs attention.': '节点 {name} 的磁盘需要处理。',
+  'Some rows that {name} copies from here differ from those here.':
+    '{name} 从这里复制的部分数据与这里的不一致。',
+  '{name} is missing.': '{name} 不存在。',
+  'DNS lookups of {name} fail on {names}.': '{names} 上对 {name} 的 DNS 查询失败。',
+  'Requests for {name} fail at a load balancer on {names}.':
+    '{names} 上的负载均衡器发往 {name} 的请求失败。',
+  'The load balancer at {address} on {names} has stopped reporting.':
+    '{names} 上位于 {address} 的负载均衡器已停止报告。',
+  'The agent on {names} has stopped reporting.': '{names} 上的 agent 已停止报告。',
+  '{n} of {total} attempts': '{total} 次尝试中的 {n} 次',
+  'Failing now': '当前失败',
+  'the reports of agents and balancers': 'agent 和负载均衡器的报告',
+  'There is no room for all failures.': '失败过多，无法全部记录。',
 };

@@ -209,4 +209,8 @@ export default {
   '{n} of {total} healthy': '{n} / {total} 健康',
   'at the peer {name}': '位于对等集群 {name}',
   'in the datacenter {name}': '位于数据中心 {name}',
+  'not run yet': '尚未运行',
+  'the cause is unknown': '原因未知',
+  'The check {name} has not run yet.': '检查 {name} 尚未运行。',
+  '{n} not run yet': '{n} 个尚未运行检查',
 };

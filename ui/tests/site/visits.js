@@ -198,6 +198,7 @@ export function visitsOf({ service, caller, node, folder, identifier }) {
     'entry-new': { path: 'config?mode=new', shows: 'main form' },
     balancers: { path: 'balancers', shows: ROWS },
     routes: { path: 'balancers/routes', shows: ROWS },
+    route: { path: 'balancers/routes', opens: 'td a[href*=origin]', shows: '.definition' },
     cluster: { path: 'cluster', shows: ROWS },
     datacenters: { path: 'datacenters', opens: 'td button', shows: '.links td' },
     tokens: { path: 'acls/tokens', shows: ROWS },

@@ -1,5 +1,5 @@
-// Translates the causes of problems. The API words them in English by templates, such as "it lacks
-// {count} entries", and they may quote checks and other programs. What is not known stays as it is.
+// Translates the errors that Tribune words in English by templates, such as "took more than {time}".
+// They may quote checks and other programs. What is not known stays as it is.
 import texts from './texts.js';
 
 /** These values are Tribune's own words too. */

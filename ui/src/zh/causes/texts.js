@@ -1,6 +1,7 @@
-// The Chinese causes of problems, by the English ones of the API. The first that fits a text counts.
+// The Chinese errors and notes for which the API has no code, by their English templates. The first
+// that fits a text counts.
 export default {
-  // Servers
+  // An agent without servers
   'no server answers in time': '没有服务器及时响应',
   'this agent knows no server: either all of them are down, or it needs the address of one in retry_join or `tribune join ADDRESS`':
     '此 agent 不知道任何服务器：可能它们全部宕机，也可能需要通过 retry_join 或 `tribune join ADDRESS` 提供其中一台的地址',
@@ -12,65 +13,6 @@ export default {
   "the server {name} does not have the data of this agent's cluster":
     '服务器 {name} 没有此 agent 所属集群的数据',
   'this agent cannot get a certificate: {cause}': '此 agent 无法获取证书：{cause}',
-  'they use another cluster in this gossip pool ({names}), not the cluster that you asked ({own})':
-    '它们正在使用此 gossip 池中的另一个集群（{names}），而不是当前查询的集群（{own}）',
-  'another cluster in this gossip pool ({names}) would get them after a move, not the cluster that you asked ({own})':
-    '迁移后，它们会改用此 gossip 池中的另一个集群（{names}），而不是当前查询的集群（{own}）',
-  'the last known leader does not answer': '最后已知的 leader 没有响应',
-  'an election is under way': '正在选举',
-  'the cluster refuses this server: {output}': '集群拒绝了此服务器：{output}',
-  'this server has no data, and no other agent has answered yet: check retry_join, the network, and that all agents have the same encrypt key':
-    '此服务器没有数据，且尚无其他 agent 响应：请检查 retry_join、网络，以及所有 agent 的 encrypt 密钥是否相同',
-  'server {name} has data and a leader, which will add this server shortly. If that takes longer, the log of the leader says why':
-    '服务器 {name} 有数据和 leader，该 leader 很快会加入此服务器。如果迟迟未加入，原因见 leader 的日志',
-  'server {name} has data but no majority: start its other servers again, or stop it and run `tribune recover` there. This server has no data, and will then join it':
-    '服务器 {name} 有数据，但未达到多数：请重新启动其余服务器，或停止它并在其上运行 `tribune recover`。此服务器没有数据，之后会加入它',
-  'server {name} has data and does not answer: start it again. If its data is lost, run `tribune force-leave {node}`, and the servers without data start a new cluster':
-    '服务器 {name} 有数据，但没有响应：请重新启动它。如果其数据已丢失，请运行 `tribune force-leave {node}`，没有数据的服务器会组建新集群',
-  'server {name} is in the gossip pool, but this server cannot reach its server port: check the firewall between them, and that their TLS certificates are from the same CA':
-    '服务器 {name} 在 gossip 池中，但此服务器无法访问其服务器端口：请检查两者之间的防火墙，以及它们的 TLS 证书是否来自同一个 CA',
-  'bootstrap_expect is not set on any server: set it to the number of servers, such as 3, on all of them, or join the servers of a cluster with retry_join':
-    '所有服务器都未设置 bootstrap_expect：请在每台服务器上将其设为服务器数量（如 3），或通过 retry_join 加入已有集群',
-  'the servers have different values of bootstrap_expect: {count} here{rest}. Set the same number on all of them, and start them again':
-    '各服务器的 bootstrap_expect 不一致：本机为 {count}{rest}。请设为相同的值，然后重新启动',
-  ', {count} on "{name}"{rest}': '，{name} 为 {count}{rest}',
-  'only {count} of {total} servers are here ({names}), and bootstrap_expect is {expected}: start the others, and check their retry_join, datacenter and encrypt key':
-    '{total} 台服务器中只有 {count} 台在线（{names}），而 bootstrap_expect 为 {expected}：请启动其余服务器，并检查其 retry_join、datacenter 和 encrypt 密钥',
-  'too many servers lost their data ({names}): {cause}': '丢失数据的服务器过多（{names}）：{cause}',
-  'start {names} again or, if the data there is lost, {cause}':
-    '请重新启动 {names}；如果其数据已丢失，{cause}',
-  'gossip still finds {names} alive: if that lasts, check TLS and the firewall at the server port, and see the log of {name} for the error{rest}':
-    'gossip 仍认为 {names} 存活：如果这种情况持续，请检查服务器端口的 TLS 和防火墙，错误详情见 {name} 的日志{rest}',
-  'stop {name} and run `tribune recover` there{rest}':
-    '请停止 {name} 并在其上运行 `tribune recover`{rest}',
-  '. {count} of {total} servers do not answer: {names}. If they are running, check the network{rest}':
-    '。{total} 台服务器中有 {count} 台没有响应：{names}。如果它们正在运行，请检查网络{rest}',
-  '. {names} cannot write the data directory: see the log there{rest}':
-    '。{names} 无法写入数据目录：请查看其日志{rest}',
-  '. {names} lost the data, and will rejoin': '。{names} 丢失了数据，将重新加入',
-  'two servers vote, so writes fail if either of them does':
-    '只有两台服务器参与投票，任何一台故障都会导致写入失败',
-  'bootstrap_expect is {expected}, but the number of voters is {count}':
-    'bootstrap_expect 为 {expected}，但参与投票的服务器只有 {count} 台',
-  'its agent answers gossip, but reaches no server at its server port':
-    '其 agent 响应 gossip，但无法连接任何服务器的服务器端口',
-  'this server answers gossip, but not at its server port':
-    '此服务器响应 gossip，但其服务器端口没有响应',
-  'their agents answer gossip, but reach no server at its server port':
-    '它们的 agent 响应 gossip，但无法连接任何服务器的服务器端口',
-  'it does not answer at its server port, but gossip still finds it alive: if that lasts, check TLS and the firewall':
-    '其服务器端口没有响应，但 gossip 仍认为它存活：如果这种情况持续，请检查 TLS 和防火墙',
-  'it does not answer': '它没有响应',
-  'it does not answer gossip': '它不响应 gossip',
-  'it answers late': '它响应过慢',
-  'it lacks the last {count} entries of the log': '它缺少日志的最后 {count} 条记录',
-  'it is {count} seconds ahead': '它快了 {count} 秒',
-  'it is {count} seconds behind': '它慢了 {count} 秒',
-  'it is valid from {time}, so a clock is or was wrong':
-    '它从 {time} 起生效，说明有时钟现在或曾经不准',
-  'it is full, or almost full': '磁盘已满或将满',
-  'it does not finish writes': '磁盘写入无法完成',
-  'it is read-only, or the data directory was removed': '磁盘为只读，或数据目录已被删除',
 
   // What stands in for the output of a check
   'no output yet': '尚无输出',
@@ -102,24 +44,12 @@ export default {
     '它似乎已挂起，自 {time} 起没有任何响应',
   'it has not accepted the one of {time}': '它尚未接受 {time} 的配置',
 
-  // Calls
-  '{reason}: {count} of {total} calls from {name} failed in the last minute':
-    '{reason}：最近一分钟内，来自 {name} 的 {total} 次调用中有 {count} 次失败',
-  '{reason}: {count} calls from {name} failed in the last minute':
-    '{reason}：最近一分钟内，来自 {name} 的调用有 {count} 次失败',
-  '{reason}: {count} calls from {name} were denied in the last minute':
-    '{reason}：最近一分钟内，来自 {name} 的调用有 {count} 次被拒绝',
-  'an intention denies them': '有访问意图拒绝这些调用',
-  'no intention allows them': '没有访问意图允许这些调用',
-  'the HTTP rules of an intention do not allow them': '访问意图的 HTTP 规则不允许这些调用',
-
   // Datacenters and copies
   '{count} separate clusters are named {name}: one has {rest}. Other datacenters send them no requests until you stop or rename all but one':
     '有 {count} 个独立的集群都叫 {name}：一个包含 {rest}。在只保留一个之前，其他数据中心不会向它们发送请求',
   '{names}; another has {rest}': '{names}；另一个包含 {rest}',
   'tokens and policies': '令牌和策略',
   'mesh entries': '网格配置条目',
-  'it has not caught up yet': '它尚未跟上',
   '{reason}; primary_datacenter names {name}, but a later promotion has replaced it. To make it the primary again, run `tribune operator promote {target}`':
     '{reason}；primary_datacenter 指定的是 {name}，但之后的提升已取代它。要让它重新成为主数据中心，请运行 `tribune operator promote {target}`',
   'primary_datacenter names this datacenter, but it has the only record of rows that {name} has replaced. Settle them with `tribune operator copies`, or run `tribune operator promote -force {target}`':
@@ -198,7 +128,6 @@ export default {
   'backups have no destination': '备份没有目标位置',
   'not finished within backup.timeout, {time}': '未在 backup.timeout（{time}）内完成',
   'the command exited before it read the whole archive': '命令在读完整个归档之前已退出',
-  'the last one began at {time}': '上次备份开始于 {time}',
   'before v0.5{rest}': 'v0.5 之前的版本{rest}',
 
   // These fit many texts, so they come last.

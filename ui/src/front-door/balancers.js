@@ -2,13 +2,13 @@
 import { get } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { Copy, Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
-import { Field, Table, offset, pager } from '../parts/table.js';
+import { Copy, Head, needs, nodeAnchor, refusal } from '../parts/basics.js';
+import { Field, offset, pager } from '../parts/table.js';
 import { lacks, may } from '../permissions.js';
-import { link, named, param, serviceLink, settings } from '../route.js';
-import { clock, number, relative, seconds, t, user } from '../text.js';
+import { link, named, param, settings } from '../route.js';
+import { clock, t } from '../text.js';
+import { BalancedInstances, INSTANCE_ROWS_MAX } from './balanced.js';
 
-const ROWS_MAX = 200;
 /** A front door may have thousands. */
 const SERVICES_MAX = 50;
 /** The service of a balancer that serves whichever one the host of a request names. */
@@ -16,36 +16,6 @@ const BY_HOST = '*';
 /** The filter of the balancer that agents run without being configured to. */
 const BUILT_IN_FILTER = '"load-balanced" in Service.Meta';
 const BLOCK_EXAMPLE = 'load_balancer { service = "web" listen = ":8080" }';
-
-/** @param {Balanced} instance @param {number} at When the agent answered. */
-export const whyOut = ({ Out, OutFor, RetryIn }, at) => [
-  RetryIn ? [t('failed'), ': ', user(Out.replace(/^.*? s: /, ''))] : user(Out),
-  OutFor && `, ${t('since {time}', { time: clock(at - seconds(OutFor) * 1000) })}`,
-  RetryIn &&
-    `, ${t('tried again {when}', { when: relative(seconds(RetryIn) - (Date.now() - at) / 1000) })}`,
-];
-
-/** @param {string} duration */
-const milliseconds = (duration) =>
-  seconds(duration) ? `${(seconds(duration) * 1000).toFixed(1)} ms` : '–';
-
-/** @param {number} at @returns {Column<Balanced>[]} */
-const columns = (at) => [
-  { title: t('instance'), cell: (row) => user(row.ID) },
-  { title: t('node'), class: 'wide', cell: (row) => nodeAnchor(row.Node) },
-  { title: t('address'), class: 'mono wide', cell: (row) => user(row.Address) },
-  {
-    title: t('gets requests'),
-    class: 'cause',
-    cell: (row) =>
-      row.Out ? [state('critical', t('no')), ': ', whyOut(row, at)] : state('passing', t('yes')),
-  },
-  { title: t('open'), class: 'number wide', cell: (row) => number(row.Open) },
-  { title: t('requests'), class: 'number', cell: (row) => number(row.Requests) },
-  { title: t('errors'), class: 'number', cell: (row) => number(row.Errors) },
-  { title: 'p50', class: 'number wide', cell: (row) => milliseconds(row.P50) },
-  { title: 'p99', class: 'number wide', cell: (row) => milliseconds(row.P99) },
-];
 
 /** @param {Balancer} listener */
 const isConfigured = (listener) => listener.Filter !== BUILT_IN_FILTER;
@@ -151,40 +121,24 @@ export function BalancersPage() {
         <p class="empty">${t('No load balancer of this node has had a request.')}</p>
       `
     }
-    ${shown.map(({ Listen, Service, Filter, Instances }) => {
-      const out = Instances.filter((it) => it.Out);
-      const working = Instances.length - out.length;
-      const rows = [...out, ...Instances.filter((it) => !it.Out)].slice(
-        offset(),
-        offset() + ROWS_MAX,
-      );
-      return html`
-        <section class="dense" key=${Listen + Service + Filter}>
-          <h2>
-            <a href=${serviceLink(Service)}>${user(Service)}</a>
-            ${' '}
-            <span class="mono quiet">${Listen}${' '}${user(Filter)}</span>
-            ${' '}${state(
-              !working ? 'critical' : out.length ? 'warning' : 'passing',
-              t('{n} of {total} get requests', { n: working, total: Instances.length }),
-            )}
-          </h2>
-          <${Table}
-            rows=${rows}
-            columns=${columns(at)}
-            id=${(/** @type {Balanced} */ row) => `${row.Node}/${row.ID}`}
-            empty=${t('The load balancer knows no instance of this service.')}
-          />
-        </section>
-      `;
-    })}
+    ${shown.map(
+      (balancer) => html`
+        <${BalancedInstances}
+          key=${balancer.Listen + balancer.Service + balancer.Filter}
+          balancer=${balancer}
+          place=${balancer.Listen}
+          at=${at}
+          from=${offset()}
+        />
+      `,
+    )}
     ${
       found.length > SERVICES_MAX &&
       html`
         <p class="quiet">${t('and {n} more', { n: found.length - SERVICES_MAX })}</p>
       `
     }
-    ${pager(longest, Math.max(0, Math.min(ROWS_MAX, longest - offset())))}
+    ${pager(longest, Math.max(0, Math.min(INSTANCE_ROWS_MAX, longest - offset())))}
     ${listeners.data?.filter((it) => it.Service === BY_HOST).map(hostListener)}
     ${listeners.data && !listeners.data.some(isConfigured) && howToConfigure(listeners.data.length > 0)}
   `;
