@@ -51,6 +51,13 @@ export const inDatacenter = (path) =>
     ? `${path}${path.includes('?') ? '&' : '?'}dc=${shownDatacenter}`
     : path;
 
+/** The first keeps a refusal out of the diagnosis, because the user sees it here.
+ * @param {string} secret */
+export const requestHeaders = (secret) => ({
+  'X-Tribune-Interactive': '1',
+  ...(secret && { 'X-Consul-Token': secret }),
+});
+
 /** The data is null for an absent key.
  * @param {string} method @param {string} path
  * @param {{body?: unknown, signal?: AbortSignal, secret?: string}} options
@@ -63,7 +70,7 @@ export async function send(method, path, { body, signal: ends, secret = token.va
     answer = await fetch(settings.api + inDatacenter(path), {
       method,
       body: body === undefined || body instanceof Blob ? body : toBody(path, body),
-      headers: secret ? { 'X-Consul-Token': secret } : {},
+      headers: requestHeaders(secret),
       // With a cache, a browser lets equal requests of several tabs wait for each other.
       cache: 'no-store',
       signal: AbortSignal.any([AbortSignal.timeout(ANSWER_MS_MAX), ...(ends ? [ends] : [])]),

@@ -1,5 +1,5 @@
 // Tells a page when its data changes. `EventSource` cannot send a header, so this uses `fetch`.
-import { inDatacenter, token } from './api.js';
+import { inDatacenter, requestHeaders, token } from './api.js';
 import { settings } from './route.js';
 
 /** The agent sends a bookmark every five seconds. */
@@ -11,9 +11,8 @@ const SILENCE_MS_MAX = 6000;
  * @returns {() => Promise<boolean>} */
 export function openFeed(topic, index, ends) {
   const query = new URLSearchParams({ topic, from: index, values: 'hash', stale: '' });
-  const headers = token.peek() ? { 'X-Consul-Token': token.peek() } : undefined;
   const reader = fetch(settings.api + inDatacenter(`feed?${query}`), {
-    headers,
+    headers: requestHeaders(token.peek()),
     cache: 'no-store',
     signal: ends,
   }).then((answer) => (answer.ok ? answer.body?.getReader() : undefined));

@@ -7,7 +7,7 @@ import { signal, useEffect, useState } from './lib.js';
 /** The shortest time between two requests for the same data, and for the other data. */
 const PACE_MS = 2000;
 const OTHERS_PACE_MS = 4000;
-/** A refused request is repeated so rarely that the diagnosis does not report the refusals. */
+/** A refused request would be refused again, and each refusal is logged and counted. */
 const REFUSED_PACE_MS = 30_000;
 /** The age of the data is known at least this often. */
 const WAIT = '5s';

@@ -1,6 +1,5 @@
-// What the token may do. Pages ask here instead of sending requests that would be refused, because
-// refusals that keep coming are a problem in the diagnosis. The questions themselves need no
-// permission, and those of one rendering share a request.
+// What the token may do. Pages ask here instead of sending requests that would be refused. The
+// questions themselves need no permission, and those of one rendering share a request.
 import { ApiError, get, send, token } from './api.js';
 import { signal } from './lib.js';
 import { isAway, query, settings } from './route.js';

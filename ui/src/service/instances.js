@@ -13,7 +13,8 @@ import { joined } from './matches.js';
 const META_MAX = 4;
 const REASONS_MAX = 10;
 
-/** @typedef {{service: string, why: Why, at: number, failing: Check[], pending: PendingChecks}} InstanceContext */
+/** @typedef {{service: string, why: Why, at: number, failing: Check[], pending: PendingChecks,
+ *   failsInDns: boolean}} InstanceContext */
 /** @typedef {import('../parts/pending.js').PendingChecks} PendingChecks */
 
 /** As in the lists, an unknown status is a warning. @param {{Status: string}[]} checks @returns {Health} */
@@ -62,7 +63,7 @@ export const instanceList = (context) =>
   `;
 
 /** @param {WhyInstance} instance @param {InstanceContext} context */
-function instanceItem(instance, { service, why, at, failing, pending }) {
+function instanceItem(instance, { service, why, at, failing, pending, failsInDns }) {
   const { Node, ID, DNS, Passing, Sidecar } = instance;
   const key = `${Node}/${ID}`;
   const isOpen = param('open') ? param('open') === key : why.Instances.length === 1;
@@ -80,7 +81,7 @@ function instanceItem(instance, { service, why, at, failing, pending }) {
       <div class="instance">
         ${instanceState(instance, pending)} ${identity(instance)}
         <div class="verdicts">
-          ${verdict(DNS.In, t('in DNS'), t('not in DNS'))}
+          ${dnsDoubt(DNS, failsInDns) || verdict(DNS.In, t('in DNS'), t('not in DNS'))}
           <span title="/v1/health/service?passing">
             ${verdict(Passing.In, t('in health reads'), t('not in health reads'))}
           </span>
@@ -121,6 +122,14 @@ function instanceItem(instance, { service, why, at, failing, pending }) {
       }
     </li>
   `;
+}
+
+/** `In` is only what should happen. The agent adds a note if some clients do not get the instance.
+ * @param {Verdict} dns @param {boolean} failsInDns */
+function dnsDoubt({ In, Notes }, failsInDns) {
+  if (!In) return false;
+  if (failsInDns) return state('critical', t('DNS lookups fail'));
+  return !!Notes?.length && state('warning', t('DNS: see below'));
 }
 
 /** @param {WhyInstance} instance */

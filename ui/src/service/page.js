@@ -38,7 +38,7 @@ import {
   statusOf,
 } from './instances.js';
 import { isInMesh, meshSections, outsideMesh, useHiddenSidecars, useMesh } from './mesh.js';
-import { failingRequests, recentRequests, serviceRoutes } from './requests.js';
+import { failingRequests, hasFailingLookups, recentRequests, serviceRoutes } from './requests.js';
 
 /** Many people keep this page open, and the routes of a service rarely change. */
 const ROUTES_PACE_MS = 15_000;
@@ -93,7 +93,7 @@ export function ServicePage({ name }) {
         <p><a href=${serviceLink(name)}>${t('Show all instances')}</a></p>
       `
     }
-    ${data && instanceList({ service: name, why: data, at: why.at ?? 0, failing: failing.data?.Rows ?? [], pending })}
+    ${data && instanceList({ service: name, why: data, at: why.at ?? 0, failing: failing.data?.Rows ?? [], pending, failsInDns: hasFailingLookups(activity.data) })}
     ${data && pager(data.Total, instances.length)}
     ${instances.length > 0 && note(why.isPartial && t('Access control hides some instances.'))}
     ${instances.length > 0 && note(!isAway && lacks('agent:read') && t('To see its load balancers, you need agent:read.'))}

@@ -213,4 +213,6 @@ export default {
   'the cause is unknown': '原因未知',
   'The check {name} has not run yet.': '检查 {name} 尚未运行。',
   '{n} not run yet': '{n} 个尚未运行检查',
+  'DNS lookups fail': 'DNS 查询失败',
+  'DNS: see below': 'DNS：见下文',
 };

@@ -1,9 +1,12 @@
-// The page Now: muting, and the wording of problems from other releases.
+// What really happens: muted problems, the wording of reasons, and DNS lookups that fail.
 import assert from 'node:assert/strict';
+import { Resolver } from 'node:dns/promises';
 import { after, test } from 'node:test';
 
-import { Agent } from './agents.js';
+import { ACL, Agent } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
+
+const LOOKUP_INTERVAL_MS = 200;
 
 const [browser, agent] = await Promise.all([launch(), Agent.start('dev').then((it) => it.ready())]);
 after(() => browser.close());
@@ -68,4 +71,39 @@ test('a cause is translated by its code, and stays English without a known one',
   assert.doesNotMatch(await textOf('known'), /moon|night/);
   for (const id of ['older', 'newer'])
     assert.match(await textOf(id), /the moon is full[^]*Wait for the night\./);
+});
+
+test('a service is not called "in DNS" while real lookups fail', async (t) => {
+  const guarded = await (await Agent.start('guarded', { hcl: ACL })).ready();
+  t.after(() => guarded.kill());
+  await guarded.register('shop');
+  const rules = ['service', 'node'].map((kind) => `${kind}_prefix "" { policy = "read" }`);
+  const Token = await guarded.tokenWith('dns', rules.join('\n'));
+  await guarded.put('agent/token/dns', { Token });
+  const resolver = new Resolver();
+  resolver.setServers([`${guarded.address}:8600`]);
+  const lookUp = () => resolver.resolve4('shop.service.consul').catch(String);
+  const looking = setInterval(lookUp, LOOKUP_INTERVAL_MS);
+  t.after(() => clearInterval(looking));
+
+  const page = await open(browser, guarded, 'dc1/services/shop', { token: guarded.token });
+  t.after(() => page.release());
+  const lookups = page.getByRole('row').filter({ hasText: 'DNS lookups' });
+  const inDns = page.locator('.verdicts').getByText('in DNS', { exact: true });
+  await lookups.getByText('working').waitFor();
+  await inDns.waitFor();
+
+  const { AccessorID } = await guarded.get('acl/token/self', Token);
+  await guarded.call('DELETE', `acl/token/${AccessorID}`);
+  await lookups.getByText('failing').waitFor();
+  await lookups.getByText('The token for DNS does not exist').waitFor();
+  assert.equal(await inDns.count(), 0);
+  await assertSound(page);
+
+  // The lookups may fail on another agent, while this one expects them to work.
+  const json = await guarded.get('status/activity?service=shop');
+  await page.route('**/v1/status/activity*', (route) => route.fulfill({ json }));
+  clearInterval(looking);
+  await guarded.put('agent/token/dns', { Token: guarded.token });
+  await page.locator('.verdicts').getByText('DNS lookups fail').waitFor();
 });
