@@ -69,7 +69,8 @@ test('lists and the search call only what has a check passing', async (t) => {
   await assertState(page.row('probed'), 'passing');
   await assertState(page.row('plain'), 'not checked');
   await assertState(page.row('mixed'), 'not failing');
-  await page.row('mixed').getByText('1 of 2').waitFor();
+  await page.row('mixed').getByText('2 of 2').waitFor();
+  await page.row('plain').getByText('1 of 1').waitFor();
   assert.equal(await page.row('plain').locator('.passing').count(), 0);
   await assertSound(page);
   await page.navigate(`east/services?filter=${encodeURIComponent('Node.Node == n1')}`);
@@ -101,6 +102,31 @@ test('the check of its node does not make an instance passing', async (t) => {
   await page.navigate('east/services/idle');
   await assertState(page.locator('.instance'), 'not checked');
   await page.sees('It has no check of its own');
+  await page.sees('1 of 1 instances pass');
+});
+
+test('a check that has not run yet has not failed, unlike one that is silently critical', async (t) => {
+  await east.put('agent/service/register', { Name: 'fresh', Check: { TTL: '1h' } });
+  await east.register('silent', { status: 'critical' });
+  await until('the catalog has it', async () => (await east.get('health/checks/fresh')).length);
+  const page = await tab(t, 'east/services');
+  await assertState(page.row('fresh'), 'not run yet');
+  assert.equal(await page.row('fresh').locator('.critical').count(), 0);
+  await page.row('silent').locator('.state.critical').waitFor();
+  await page.navigate('east/nodes/east-1');
+  for (const row of [0, 1]) await assertState(page.row('fresh').nth(row), 'not run yet');
+  await page.navigate('east/services/fresh');
+  await assertState(page.locator('.instance'), 'not run yet');
+  await page.sees('has not run yet.');
+  assert.equal(await page.locator('main .critical').count(), 0);
+  await assertSound(page);
+
+  await east.put('agent/check/pass/service:fresh');
+  await assertState(page.locator('.instance'), 'passing');
+  await east.put('agent/check/fail/service:fresh');
+  await page.locator('.instance > .state.critical').waitFor();
+  await page.settle();
+  assert.equal(await page.getByText('not run yet').count(), 0);
 });
 
 test('a node turns green with its first check, and not while that is unknown', async (t) => {

@@ -5,6 +5,8 @@ import { refresh, useLive } from '../live.js';
 import { deregister, drain, maintain } from '../pages/actions.js';
 import { Write, facts, failure, note, state } from '../parts/basics.js';
 import { hasOwnCheck } from '../parts/checked.js';
+import { pendingState } from '../parts/pending.js';
+import { canWrite, toWrite } from '../permissions.js';
 import { isAway, named, serviceLink, settings } from '../route.js';
 import { clock, seconds, t, user } from '../text.js';
 import { joined } from './matches.js';
@@ -18,12 +20,14 @@ const META_VALUE_CHARS_MAX = 512;
 const RUNS_PACE_MS_MIN = 10_000;
 const RUNS_PACE_MS_MAX = 60_000;
 
-/** @param {{service: string, instance: WhyInstance, at: number}} props */
-export function Details({ service, instance, at }) {
+/** @param {{service: string, instance: WhyInstance, at: number,
+ *   pending: import('../parts/pending.js').PendingChecks}} props */
+export function Details({ service, instance, pending, at }) {
   const { Node, ID, Checks } = instance;
   const has = (/** @type {string} */ id) => Checks.some((it) => it.CheckID === id);
   const [isOut, isDrained] = [has(`_service_maintenance:${ID}`), has(`_service_drain:${ID}`)];
   const target = { node: Node, service, id: ID };
+  const permission = toWrite('service', service);
   const isRemote =
     !isAway &&
     Node !== settings.node &&
@@ -38,12 +42,13 @@ export function Details({ service, instance, at }) {
       ${Checks.slice(0, CHECKS_MAX).map((check) =>
         checkLine(
           check,
+          pending.has({ ...check, Node }) ? pendingState() : state(check.Status),
           check.Runs ? runs(check.Runs, at) : runs(remote.data?.[check.CheckID], remote.at),
         ),
       )}
       ${note(Checks.length > CHECKS_MAX && t('and {n} more', { n: Checks.length - CHECKS_MAX }))}
       ${note(!hasOwnCheck(ID, Checks) && t('It has no check of its own, so it passes even if it is down. Add a check block to its registration.'))}
-      ${failure(remote.error)}${note(isAway && !isOwn && !settings.isReadOnly && onlyAtHome())}
+      ${failure(remote.error)}${note(isAway && !isOwn && canWrite(permission) && onlyAtHome())}
       ${
         !isOwn &&
         !isAway &&
@@ -55,13 +60,15 @@ export function Details({ service, instance, at }) {
                 <button onClick=${load}>${t('Refresh')}</button>
               `
             }
-            <${Write} onClick=${() => maintain(target, !isOut)}>
+            <${Write} permission=${permission} onClick=${() => maintain(target, !isOut)}>
               ${isOut ? t('End maintenance') : t('Maintenance')}
             <//>
-            <${Write} onClick=${() => drain(target, !isDrained)}>
+            <${Write} permission=${permission} onClick=${() => drain(target, !isDrained)}>
               ${isDrained ? t('End drain') : t('Drain')}
             <//>
-            <${Write} class="danger" onClick=${() => deregister(target)}>${t('Deregister')}<//>
+            <${Write} permission=${permission} class="danger" onClick=${() => deregister(target)}>
+              ${t('Deregister')}
+            <//>
           </div>
         `
       }
@@ -114,10 +121,10 @@ function registration(instance) {
   ]);
 }
 
-/** @param {WhyCheck} check @param {View} times */
-const checkLine = ({ CheckID, Name, ServiceID, Status, Output, Notes }, times) => html`
+/** @param {WhyCheck} check @param {View} shownState @param {View} times */
+const checkLine = ({ CheckID, Name, ServiceID, Output, Notes }, shownState, times) => html`
   <div key=${CheckID} class="instance-check">
-    ${state(Status)}
+    ${shownState}
     <div>
       <b>${user(Name)}</b>
       <span class="quiet">${' '}${!ServiceID && `${t('of the node')} `}${times}</span>
