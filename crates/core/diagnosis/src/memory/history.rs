@@ -5,6 +5,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ServiceName;
 
 use super::known_services::KnownServices;
+use super::server_states::{ServerStates, UnhealthyPeriod};
 use crate::access::Viewer;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
@@ -24,8 +25,7 @@ const FORMING_MS_MAX: u64 = 60_000;
 pub struct History {
     /// When each problem began, by its id.
     since_ms: SortedMap<String, u64>,
-    /// When each unhealthy server became so, by its name.
-    unhealthy_since_ms: SortedMap<String, u64>,
+    servers: ServerStates,
     /// Since when there has been a leader without a gap, as far as this server has seen.
     led_since_ms: Option<u64>,
     /// Since when the reports of outcomes could not be fetched.
@@ -48,23 +48,13 @@ impl History {
         let lacks_reports = facts.outcomes.not_fetched.is_some();
         self.reports_missed_since_ms =
             lacks_reports.then(|| self.reports_missed_since_ms.unwrap_or(now_ms));
-        self.observe_servers(facts);
+        self.servers.observe(facts);
         self.services.observe(&facts.view, now_ms);
 
         let findings = rules::apply(RULES, facts, self, Viewer::unlimited());
         self.observe_repairs(&findings, now_ms);
         let problems = fold(findings, self);
         self.observe_problems(&problems, now_ms);
-    }
-
-    fn observe_servers(&mut self, facts: &Facts) {
-        let now_ms = facts.now_ms;
-        let servers = facts.leader.servers.iter().flatten();
-        let unhealthy = servers.filter(|server| !server.is_healthy).map(|server| {
-            let since_ms = self.unhealthy_since_ms(&server.name).unwrap_or(now_ms);
-            (server.name.clone(), since_ms.min(now_ms))
-        });
-        self.unhealthy_since_ms = unhealthy.collect();
     }
 
     fn observe_repairs(&mut self, findings: &[Finding], now_ms: u64) {
@@ -105,8 +95,9 @@ impl History {
             .is_none_or(|since_ms| facts.now_ms.abs_diff(since_ms) < forming_ms)
     }
 
-    pub(crate) fn unhealthy_since_ms(&self, server: &str) -> Option<u64> {
-        self.unhealthy_since_ms.get(server).copied()
+    /// Returns `None` while the server is healthy.
+    pub(crate) fn unhealthy_period(&self, server: &str) -> Option<UnhealthyPeriod> {
+        self.servers.unhealthy_period(server)
     }
 
     pub(crate) fn reports_missed_since_ms(&self) -> Option<u64> {

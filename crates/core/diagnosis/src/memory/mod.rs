@@ -3,6 +3,7 @@
 mod handover;
 mod history;
 mod known_services;
+mod server_states;
 
 pub use self::handover::{Handover, Terms};
 pub use self::history::History;

@@ -81,6 +81,9 @@ fn suggestion(problem: &Problem) -> Option<CommandLine> {
         ServiceMaintenance => of_agent("maint -disable")
             .flag("node", node)
             .flag("service", service_id),
+        ServiceDrained => of_agent("services undrain")
+            .flag("node", node)
+            .argument(service_id),
         _ => return None,
     };
     Some(line)

@@ -79,10 +79,9 @@ pub(super) fn next_step(problem: &Problem) -> String {
         Reason::CheckFlapping => {
             "Find out why it changes, or raise its failures_before_critical.".into()
         }
-        Reason::PlannedWork if problem.kind == ProblemKind::ServiceDrained => "When the work is \
-            done, end the drain in the web UI, or with PUT \
-            /v1/node/drain/NODE?service-id=ID&enable=false."
-            .into(),
+        Reason::PlannedWork if problem.kind == ProblemKind::ServiceDrained => {
+            "When the work is done, end the drain.".into()
+        }
         Reason::PlannedWork => "When the work is done, end the maintenance.".into(),
         Reason::ProxyNote => "Fix what the note of the proxy's check reports.".into(),
 
@@ -208,9 +207,8 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
             format!("Correct the clock on {machine}. Certificates and tokens are checked by it.")
         }
         Cause::NameTaken => "Give one of the two agents another node_name, and restart it.".into(),
-        Cause::NodeRenamed { previous } => format!(
-            "Run tribune operator readmit for the previous name, {previous}, or give the agent \
-             that name again."
+        Cause::NodeRenamed { .. } => format!(
+            "Delete the file node-token in the data directory on {machine}, and restart the agent."
         ),
         Cause::InvalidConfiguration => format!("Correct what the error names on {machine}."),
         Cause::ProcessHangs => format!("Restart that process on {machine}."),

@@ -1,6 +1,6 @@
 //! The sentence that says what is wrong.
 
-use tribune_outcomes::Part;
+use tribune_outcomes::{Cause, Part};
 
 use super::counted;
 use crate::report::ProblemKind::*;
@@ -139,6 +139,9 @@ fn of_agent(problem: &Problem) -> String {
         }
         Part::Checks => format!("Health checks cannot run on {nodes}."),
         Part::ServerConnection => format!("The connection to the servers fails on {nodes}."),
+        Part::Join if problem.reason == Reason::Observed(Cause::NameTaken) => {
+            format!("Several agents use the node name {nodes}.")
+        }
         Part::Join => format!("Joining a gossip pool fails on {nodes}."),
         Part::Disk => format!("Writing to the disk fails on {nodes}."),
         Part::Clock => format!("Comparing the clock with the leader's fails on {nodes}."),

@@ -631,8 +631,8 @@ fn a_cut_off_agent_that_names_its_cause_gets_the_remedy_for_it() {
     }];
     let problem = world.diagnose().problems.remove(0);
     assert_eq!(problem.id, "node-cut-off/n1");
-    assert!(problem.next_step.contains("readmit"), "{problem:?}");
-    assert!(problem.next_step.contains("old-name"), "{problem:?}");
+    assert!(problem.next_step.contains("node-token"), "{problem:?}");
+    assert!(problem.cause.contains("old-name"), "{problem:?}");
 }
 
 #[test]

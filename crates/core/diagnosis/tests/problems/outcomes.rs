@@ -257,6 +257,13 @@ fn a_report_and_a_tag_about_one_token_are_one_problem_with_the_observed_cause() 
 }
 
 #[test]
+fn two_agents_of_one_name_are_critical() {
+    let mut world = World::formed();
+    world.report("web", Part::Join, "", Cause::NameTaken);
+    world.expect(&["critical: Several agents use the node name web."]);
+}
+
+#[test]
 fn the_same_failure_on_many_nodes_is_one_problem() {
     let mut world = World::formed();
     for node in ["n1", "n2", "n3"] {

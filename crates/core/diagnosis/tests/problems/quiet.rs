@@ -1,5 +1,6 @@
 //! Deployments and restarts raise no alarm, but a check that stays critical does.
 
+use tribune_diagnosis::facts::ServerHealth;
 use tribune_outcomes::{Cause, Part};
 
 use super::*;
@@ -113,4 +114,44 @@ fn a_starting_instance_is_a_problem_as_soon_as_requests_fail_because_of_it() {
     set_web(&mut world, "n1", "critical", "");
     world.report("n2", Part::Route, "web", Cause::NoInstance);
     world.expect(&["critical: web has no healthy instance."]);
+}
+
+/// Makes a cluster of three healthy servers, of which the first then stops answering.
+fn world_with_stopped_server() -> World {
+    let server = |name: &str| ServerHealth {
+        name: name.to_owned(),
+        is_voter: true,
+        is_alive: true,
+        is_healthy: true,
+        missing_entries: 0,
+    };
+    let mut world = World::formed();
+    world.leader.servers = Ok(["s1", "s2", "s3"].map(server).into());
+    world.expect(&[]);
+    let stopped = first_server(&mut world);
+    stopped.is_alive = false;
+    stopped.is_healthy = false;
+    world.expect(&[]);
+    world
+}
+
+fn first_server(world: &mut World) -> &mut ServerHealth {
+    world.leader.servers.as_mut().unwrap().first_mut().unwrap()
+}
+
+#[test]
+fn a_server_has_a_few_seconds_to_restart_and_catch_up() {
+    let mut world = world_with_stopped_server();
+    world.now_ms += 7000;
+    first_server(&mut world).is_alive = true;
+    world.expect(&[]);
+    world.now_ms += 1000;
+    world.expect(&["critical: The server s1 is not healthy."]);
+}
+
+#[test]
+fn a_server_that_gossip_has_lost_is_reported_at_once() {
+    let mut world = world_with_stopped_server();
+    world.set_node("s1", "serfHealth", "critical");
+    world.expect(&["critical: The server s1 is not healthy."]);
 }

@@ -9,6 +9,7 @@ mod hints;
 mod operator;
 mod ports;
 mod printing;
+mod status;
 mod suggestions;
 mod variables;
 mod words;

@@ -24,6 +24,11 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
             continue;
         }
         let mut finding = of_activity(&failing, evidence.facts.now_ms);
+        if failing.activity.part == Part::Certificate {
+            // A balancer also describes the certificate in its state, with the date of expiry.
+            let name = failing.activity.name.clone();
+            finding.depends_on.push(Dependency::Certificate(name));
+        }
         finding.severity = severity(&failing);
         if !failing.activity.part.is_job() && finding.severity == Severity::Critical {
             finding.escalation = Escalation::Always;
@@ -69,14 +74,8 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     // The star cannot be confused with a node, because a valid node name has none.
     let cause_name = json_name(failing.cause());
     finding.widespread_key = Some(format!("*/{part_name}/{cause_name}"));
-    match part {
-        Part::ServerConnection => finding.breaks.push(Dependency::agent_of(node)),
-        // The agent's front door reports the same certificate with its date of expiry.
-        Part::Certificate => {
-            let name = failing.activity.name.clone();
-            finding.depends_on.push(Dependency::Certificate(name));
-        }
-        _ => {}
+    if part == Part::ServerConnection {
+        finding.breaks.push(Dependency::agent_of(node));
     }
     finding
 }
@@ -90,6 +89,8 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         Part::AntiEntropy | Part::Checks | Part::ServerConnection | Part::Listener => {
             Severity::Critical
         }
+        // The services of one of the two agents do not reach the catalog.
+        Part::Join if *failing.cause() == Cause::NameTaken => Severity::Critical,
         // Anybody can send a wrong token or ask for a foreign name, which must not page anybody.
         Part::ApiAccess | Part::DnsForwarding => Severity::Warning,
         // The process goes on with what it has. If requests fail too, they make this critical.

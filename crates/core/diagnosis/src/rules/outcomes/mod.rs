@@ -1,4 +1,4 @@
-//! The problems that agents and balancers report about their own requests and jobs. See ADR 44.
+//! The problems that agents and balancers report about their own requests and jobs.
 //!
 //! These rules start from the symptom. A finding depends on something only if the observed cause
 //! points to it, and a failure without a known cause is still a problem.

@@ -6,6 +6,9 @@ use crate::finding::{Dependency, Finding};
 use crate::report::{ProblemKind, Reason};
 use crate::rules::Evidence;
 
+/// How long a server may take to restart and to catch up with the log.
+const RESTART_MS_MAX: u64 = 8000;
+
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     if !evidence.viewer.is_operator() {
         return Vec::new();
@@ -17,6 +20,7 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         };
         let mut finding = Finding::of_node(ProblemKind::ServerUnhealthy, &server.name);
         finding.severity = severity(evidence.facts);
+        finding.is_tentative = may_be_restarting(server, evidence);
         finding
             .supersedes
             .push((ProblemKind::NodeLost, finding.key.clone()));
@@ -40,12 +44,22 @@ fn trouble_of(server: &ServerHealth, evidence: &Evidence<'_>) -> Option<Reason> 
     if is_lost {
         return Some(Reason::GossipSilent);
     }
-    let since_ms = evidence.history.unhealthy_since_ms(&server.name)?;
-    if facts.now_ms < since_ms + UNHEALTHY_MS_MIN {
+    let period = evidence.history.unhealthy_period(&server.name)?;
+    if facts.now_ms < period.since_ms + UNHEALTHY_MS_MIN {
         return None;
     }
     Some(match server.missing_entries {
         0 => Reason::ServerSlow,
         entries => Reason::ServerBehind { entries },
     })
+}
+
+/// A server that gossip has lost is reported at once, because its instances are then out of use.
+fn may_be_restarting(server: &ServerHealth, evidence: &Evidence<'_>) -> bool {
+    let Some(period) = evidence.history.unhealthy_period(&server.name) else {
+        return false;
+    };
+    period.may_be_restart()
+        && evidence.facts.now_ms < period.since_ms + RESTART_MS_MAX
+        && !evidence.catalog.is_lost(&server.name)
 }
