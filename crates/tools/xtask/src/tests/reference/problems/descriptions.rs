@@ -4,6 +4,7 @@ use super::Severity::{Critical, CriticalIf, Warning};
 use super::{Group, Problem};
 
 pub const GROUPS: &[Group] = &[
+    OUTCOMES,
     SERVERS,
     NODES,
     SERVICES,
@@ -16,6 +17,59 @@ pub const GROUPS: &[Group] = &[
     MIGRATION,
 ];
 
+const OUTCOMES: Group = Group {
+    title: "Failing requests and jobs",
+    problems: &[
+        Problem {
+            kind: "requests-failing",
+            severity: CriticalIf("at least half of the recent requests fail on one node"),
+            meaning: "DNS lookups of a service, or requests for it at a load balancer, have been \
+                failing for at least five seconds. No other problem explains why. The problem \
+                shows the last error, and the nodes on which the requests fail.",
+            action: "Read the cause. For example, a refused connection means that nothing listens \
+                at the registered address and port, even if the health check passes. Run `tribune \
+                why service NAME` to compare the catalog with what has happened to real requests.",
+            guide: "why.md",
+        },
+        Problem {
+            kind: "service-missing",
+            severity: CriticalIf("at least half of the recent requests fail on one node"),
+            meaning: "Callers ask DNS, a load balancer or the mesh for a service that has no \
+                instance in the catalog. This happens when a crashed instance has been \
+                deregistered, or when a route has a misspelled name. DNS lookups count only if \
+                the service has existed before.",
+            action: "Start and register an instance. If the service is gone on purpose, remove \
+                the route or stop the caller. The problem ends soon after the last request.",
+            guide: "why.md",
+        },
+        Problem {
+            kind: "agent-failing",
+            severity: CriticalIf(
+                "at least half of the recent requests fail, or the failure makes the catalog \
+                    wrong or a port unusable",
+            ),
+            meaning: "A part of an agent or a load balancer has been failing for at least five \
+                seconds, such as its HTTP API, one of its ports, its writes to the catalog or a \
+                reload. The field `Part` names the part. The same failure on three or more nodes \
+                is one problem.",
+            action: "Follow the problem's next step, which depends on the cause. If the cause is \
+                unknown, the problem shows the raw error, and the agent's log has the details.",
+            guide: "platforms/status.md",
+        },
+        Problem {
+            kind: "reports-missing",
+            severity: CriticalIf("the process runs a load balancer"),
+            meaning: "A load balancer, or an agent that was reporting a failure, has sent no \
+                report for ten seconds, and has not said that it is shutting down. It may have \
+                crashed, or it may hang. The agent of its node still answers gossip.",
+            action: "See whether the process still runs, read its log, and restart it. If it is \
+                gone for good, mute the problem. The servers forget a silent process after an \
+                hour.",
+            guide: "platforms/status.md",
+        },
+    ],
+};
+
 const SERVERS: Group = Group {
     title: "Servers",
     problems: &[
@@ -24,9 +78,9 @@ const SERVERS: Group = Group {
             severity: Critical,
             meaning: "The agent that you asked cannot reach any server of its datacenter. Nothing \
                 else can be checked until it does.",
-            action: "Run `tribune members` to see whether the servers are alive. Then check the \
-                firewall for the server port, 8300 by default, and the agent's TLS settings. To \
-                reload the agent while it has no servers, send it SIGHUP.",
+            action: "Read the cause, and run `tribune members` to see whether the servers are \
+                alive. The agent's log has the errors of its connections to the server port, 8300 \
+                by default. To reload the agent while it has no servers, send it SIGHUP.",
             guide: "when-servers-fail.md",
         },
         Problem {
@@ -35,8 +89,9 @@ const SERVERS: Group = Group {
             meaning: "The servers have no leader, or the server that answered cannot reach the \
                 leader, so writes fail. A leader that has not answered for four seconds counts as \
                 no leader.",
-            action: "Start the servers that have failed, or repair the network between them. A \
-                majority of the servers must be able to reach each other.",
+            action: "Follow the problem's next step, which depends on why there is no leader. If \
+                servers have failed, start them again. A majority of the servers must be able to \
+                reach each other.",
             guide: "when-servers-fail.md",
         },
         Problem {
@@ -45,33 +100,41 @@ const SERVERS: Group = Group {
                 "the cluster cannot afford to lose another server, or a service has lost its last \
                     healthy instance with this server",
             ),
-            meaning: "A server does not answer, answers late, or is behind the leader's log.",
+            meaning: "A server does not answer, answers late, or is behind the leader's log. A \
+                server that was healthy has eight seconds to restart before it is reported.",
             action: "Start or repair that server before you stop any other. `tribune operator \
                 autopilot state` shows the health of each server.",
             guide: "when-servers-fail.md",
         },
         Problem {
             kind: "disk-failing",
-            severity: CriticalIf("the cluster cannot afford to lose another server"),
-            meaning: "A server's disk is full, has stalled, or has less than 16 MiB free.",
-            action: "Free some space or repair the disk, but do not delete the server's own \
-                files. The server's log has the details.",
+            severity: CriticalIf(
+                "the disk is a server's, and the cluster cannot afford to lose another server",
+            ),
+            meaning: "An agent cannot write to its data directory or to a log file, for example \
+                because the disk is full, read-only or stalled. A server is also reported if its \
+                disk has less than 16 MiB free.",
+            action: "Free some space or repair the disk, but do not delete the agent's own files. \
+                The agent's log has the details.",
             guide: "when-servers-fail.md",
         },
         Problem {
             kind: "too-few-servers",
             severity: Warning,
             meaning: "The cluster has exactly two voting servers, which cannot survive the loss \
-                of either, or it has fewer than `bootstrap_expect`.",
+                of either, or it has fewer than `bootstrap_expect`. A single voter is also \
+                reported while gossip still lists failed servers of its cluster, as it does after \
+                `tribune recover`.",
             action: "Add a server. If you removed servers on purpose, keep an odd number, set \
-                `bootstrap_expect` to that number, and restart the servers one at a time.",
+                `bootstrap_expect` to that number, and restart the servers one at a time. Remove \
+                failed servers that will not return with `tribune force-leave NODE`.",
             guide: "cluster.md",
         },
         Problem {
             kind: "clock-differs",
             severity: Warning,
-            meaning: "A server's clock differs from the other servers' clocks by more than a \
-                minute. Servers use their clocks to issue and check certificates and tokens.",
+            meaning: "An agent's clock differs from the clocks of the others by more than a \
+                minute. Agents use their clocks to issue and check certificates and tokens.",
             action: "Correct the clock, and keep it synchronized, for example with NTP.",
             guide: "when-servers-fail.md",
         },
@@ -97,8 +160,9 @@ const NODES: Group = Group {
                 server. The agent cannot update the catalog, so the health that the catalog shows \
                 for its services may be wrong. Five or more such nodes are reported as one \
                 problem.",
-            action: "Read the error in that agent's log, and check the firewall and its TLS \
-                settings. After a correction, send the agent SIGHUP to reload it.",
+            action: "Follow the problem's next step, which depends on the cause that the agent \
+                has observed. The agent's log has the exact error. After you correct its \
+                configuration, send the agent SIGHUP to reload it.",
             guide: "when-servers-fail.md",
         },
         Problem {
@@ -115,15 +179,15 @@ const NODES: Group = Group {
             meaning: "The servers refuse a token with which an agent writes its node, services or \
                 checks, so the catalog may be wrong about that node. The agent tries again every \
                 five seconds.",
-            action: "Find the token with `tribune acl report`. Replace it, or register the \
-                service again with a valid token.",
+            action: "Replace the token that the cause names, or register the service again with a \
+                valid token. If the cause names no token, find it with `tribune acl report`.",
             guide: "access/README.md",
         },
         Problem {
             kind: "node-maintenance",
             severity: Warning,
             meaning: "A node is in maintenance mode, so clients do not get its instances.",
-            action: "When the work is done, run `tribune maint -disable` on that node.",
+            action: "When the work is done, run `tribune maint -disable -node=NODE`.",
             guide: "nodes/maintenance.md",
         },
         Problem {
@@ -144,7 +208,9 @@ const SERVICES: Group = Group {
         Problem {
             kind: "service-failing",
             severity: CriticalIf("the service has no healthy instance left"),
-            meaning: "A health check of one or more instances of a service is not passing.",
+            meaning: "A health check of one or more instances of a service is not passing. A new \
+                or restarted instance has up to 15 seconds to pass before it is reported, unless \
+                requests fail because of it.",
             action: "Fix what the check's output reports. `tribune why service NAME` shows which \
                 instances clients still get.",
             guide: "checks.md",
@@ -162,8 +228,7 @@ const SERVICES: Group = Group {
             severity: Warning,
             meaning: "One or more instances of a service are in maintenance mode, so clients do \
                 not get them.",
-            action: "When the work is done, run `tribune maint -disable -service=ID` on the \
-                instance's node.",
+            action: "When the work is done, run `tribune maint -disable -node=NODE -service=ID`.",
             guide: "nodes/maintenance.md",
         },
         Problem {
@@ -171,8 +236,8 @@ const SERVICES: Group = Group {
             severity: Warning,
             meaning: "Someone has drained one or more instances of a service, to take them out of \
                 use.",
-            action: "When the work is done, end the drain in the web UI, or with `PUT \
-                /v1/node/drain/NODE?service-id=ID&enable=false`.",
+            action: "When the work is done, run `tribune services undrain -node=NODE ID`, or end \
+                the drain in the web UI.",
             guide: "nodes/maintenance.md",
         },
     ],
@@ -200,10 +265,10 @@ const MESH: Group = Group {
         Problem {
             kind: "proxy-outdated",
             severity: Warning,
-            meaning: "A proxy is running, but its configuration is out of date. Tribune notices \
-                this only if the agent runs a check for the proxy, as it does by default.",
-            action: "Fix what the output of the proxy's check reports, or restart the proxy. Give \
-                it a new token if the old one is no longer valid.",
+            meaning: "A proxy is running, but its configuration or its certificate is out of \
+                date.",
+            action: "Fix the cause that the problem gives. If the proxy's token is no longer \
+                valid, restart the proxy with a new one.",
             guide: "mesh/operating.md",
         },
         Problem {
@@ -240,8 +305,8 @@ const BALANCERS: Group = Group {
                 tags) cannot read the catalog, or cannot get or renew its certificate for the \
                 mesh. It may still be serving the routes that it already knows. The usual cause \
                 is that its ACL token is rejected or lacks a permission.",
-            action: "Run `tribune lb routes` on that machine, and fix the cause that it shows. \
-                The balancer tries again by itself.",
+            action: "Fix the cause that the problem gives. `tribune lb routes -node=NODE` shows \
+                the state of the balancer, which tries again by itself.",
             guide: "front-door/README.md",
         },
         Problem {
@@ -249,8 +314,8 @@ const BALANCERS: Group = Group {
             severity: Warning,
             meaning: "A load balancer refuses the tags with which a service defines its routes. \
                 It has either disabled those routes, so that they answer 503, or ignored them.",
-            action: "Run `tribune lb routes` to see the reason. Correct the service's tags, or \
-                the balancer's settings.",
+            action: "Run `tribune lb routes -node=NODE` to see the reason. Correct the service's \
+                tags, or the balancer's settings.",
             guide: "front-door/README.md",
         },
         Problem {
