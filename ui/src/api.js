@@ -11,7 +11,8 @@ const ANSWER_MS_MAX = 20_000;
 const AT_HOME =
   /^(acl\/(oidc\/|logout|token\/self)|(catalog|operator)\/datacenter|status\/connection|internal\/acl\/)/;
 /** The routes that ignore `dc`. They would read or change the agent's own datacenter. */
-const ONLY_AT_HOME = /^(agent\/(?!why\/)|node\/|operator\/certificates|list\/known-services)/;
+const ONLY_AT_HOME =
+  /^(agent\/(?!why\/)|node\/|load-balancers\/|operator\/certificates|list\/known-services)/;
 
 /** The routes whose flags are strings here, and those whose data is edited and written back. */
 const OF_KEYS = /^(kv|txn)/;
@@ -50,6 +51,13 @@ export const inDatacenter = (path) =>
     ? `${path}${path.includes('?') ? '&' : '?'}dc=${shownDatacenter}`
     : path;
 
+/** The first keeps a refusal out of the diagnosis, because the user sees it here.
+ * @param {string} secret */
+export const requestHeaders = (secret) => ({
+  'X-Tribune-Interactive': '1',
+  ...(secret && { 'X-Consul-Token': secret }),
+});
+
 /** The data is null for an absent key.
  * @param {string} method @param {string} path
  * @param {{body?: unknown, signal?: AbortSignal, secret?: string}} options
@@ -62,7 +70,7 @@ export async function send(method, path, { body, signal: ends, secret = token.va
     answer = await fetch(settings.api + inDatacenter(path), {
       method,
       body: body === undefined || body instanceof Blob ? body : toBody(path, body),
-      headers: secret ? { 'X-Consul-Token': secret } : {},
+      headers: requestHeaders(secret),
       // With a cache, a browser lets equal requests of several tabs wait for each other.
       cache: 'no-store',
       signal: AbortSignal.any([AbortSignal.timeout(ANSWER_MS_MAX), ...(ends ? [ends] : [])]),
@@ -92,45 +100,8 @@ const toBody = (path, body) => (OF_KEYS.test(path) ? toJson(body) : exactJson(bo
 /** @param {string} path */
 export const get = async (path) => (await send('GET', path)).data;
 
-/** @type {import('@preact/signals').Signal<Set<string> | null>} The rights that the token lacks. */
-const missing = signal(settings.hasAcl ? null : new Set());
-
 /** True if access control may have left rows out. Without a token, the agent does not say.
  * @param {Headers} headers */
 export const isPartial = (headers) =>
   headers.has('x-consul-results-filtered-by-acls') ||
   (!token.value && headers.get('x-consul-default-acl-policy') === 'deny');
-
-/** A token may have other rights in another datacenter, which takes one question at a time.
- * @param {{Resource: string, Access: string}[]} body */
-async function authorize(body) {
-  // Without a token, that question would need acl:read.
-  if (!isAway || !token.value) return send('POST', 'internal/acl/authorize', { body });
-  const answers = body.map(async (it) => {
-    const { Allow } = await get(`acl/explain?resource=${it.Resource}&access=${it.Access}`);
-    return { ...it, Allow };
-  });
-  return { data: await Promise.all(answers) };
-}
-
-/** Pages then need not send requests that would be refused. Without an answer, they try all. */
-export async function loadRights(secret = token.value) {
-  const body = ['operator:read', 'agent:read', 'acl:read', 'acl:write'].map((right) => {
-    const [Resource, Access] = right.split(':');
-    return { Resource, Access, Segment: Resource === 'agent' ? settings.node : '' };
-  });
-  missing.value = null;
-  while (secret === token.value) {
-    /** @type {{data?: {Resource: string, Access: string, Allow: boolean}[], status?: number}} */
-    const { data = [], status } = await authorize(body).catch((error) => error);
-    const refused = data.filter((it) => !it.Allow).map((it) => `${it.Resource}:${it.Access}`);
-    if (secret === token.value) missing.value = new Set(refused);
-    if (status === undefined || status === 403) return;
-    await new Promise((done) => setTimeout(done, ANSWER_MS_MAX));
-  }
-}
-
-/** Both are false until the rights are known. @param {string} right */
-export const may = (right) => missing.value?.has(right) === false;
-/** @param {string} right */
-export const lacks = (right) => missing.value?.has(right) === true;

@@ -13,7 +13,9 @@ import {
   state,
 } from '../parts/basics.js';
 import { stateOf, useUnchecked } from '../parts/checked.js';
+import { pendingState, usePendingChecks } from '../parts/pending.js';
 import { PAGE_ROWS, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
+import { toWrite } from '../permissions.js';
 import { fitsPath, instanceLink, isAway, query } from '../route.js';
 import { release, t, user } from '../text.js';
 import { maintain } from './actions.js';
@@ -38,6 +40,7 @@ export function NodePage({ name }) {
   const member = members.data?.[0];
   /** @type {Check[]} */
   const rows = checks.data?.Rows ?? [];
+  const pending = usePendingChecks(rows);
   const isOut = [node?.Problem, ...rows].some((it) => it?.CheckID === '_node_maintenance');
   /** @type {Column<Instance>[]} */
   const instanceColumns = [
@@ -68,7 +71,7 @@ export function NodePage({ name }) {
     {
       title: t('health'),
       cell: (row) => [
-        state(row.Status),
+        pending.has(row) ? pendingState() : state(row.Status),
         html`
           <br />
           <span class="quiet">${since(row)}</span>
@@ -107,7 +110,10 @@ export function NodePage({ name }) {
         node &&
         !isAway &&
         html`
-          <${Write} onClick=${() => maintain({ node: node.Name }, !isOut)}>
+          <${Write}
+            permission=${toWrite('node', node.Name)}
+            onClick=${() => maintain({ node: node.Name }, !isOut)}
+          >
             ${isOut ? t('End maintenance') : t('Maintenance')}
           <//>
         `
@@ -129,6 +135,7 @@ export function NodePage({ name }) {
       html`
         ${
           node.Problem &&
+          !node.IsPending &&
           html`
             <p
               class="notice ${node.Problem.CheckID === '_node_maintenance' ? 'warning' : node.Status}"
