@@ -1,6 +1,10 @@
 //! The reports of load balancers about their certificates and routes.
 
+use std::sync::Arc;
+
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, RoutingReport};
+use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::{Cause, Part, TokenUse};
 use tribune_state::acl::Resource;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::session::{SessionCommand, SessionCreate};
@@ -117,4 +121,21 @@ fn front_doors_that_refuse_the_tags_of_a_service_have_one_problem() {
 fn an_earlier_server_finds_no_certificate_in_a_report_of_routes() {
     let json = serde_json::to_vec(&RoutingReport::default()).unwrap();
     assert!(serde_json::from_slice::<Vec<CertificateTrouble>>(&json).is_err());
+}
+
+#[test]
+fn the_state_in_a_report_and_the_failing_job_are_one_problem() {
+    let mut world = World::formed();
+    let cause = Cause::TokenNotFound {
+        token: TokenUse::Balancer,
+    };
+    let job = world.report("n1", Part::BalancerUpdates, "", cause);
+    let state = BalancerState {
+        address: job.activity.name.clone(),
+        failures: vec!["refused".to_owned()],
+        ..BalancerState::default()
+    };
+    let known = world.outcomes.reports.last_mut().unwrap();
+    Arc::make_mut(&mut known.report).balancers.push(state);
+    world.expect(&["critical: A load balancer on n1 cannot serve some or all of its routes."]);
 }
