@@ -4,6 +4,7 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { test } from 'node:test';
 
 import { hunks, merge } from '../src/keys/diff.js';
+import { MESSAGES } from '../src/messages.js';
 import { translate, valuesIn } from '../src/zh/causes/index.js';
 import chineseCauses from '../src/zh/causes/texts.js';
 import chinese from '../src/zh/index.js';
@@ -108,13 +109,27 @@ test('a text gives its values only to a template of its form', () => {
   assert.equal(valuesIn('it answers late again', 'it answers late'), undefined);
 });
 
-test('each translation has the values of its cause, whose words the program still has', () => {
+function programCode() {
   const crates = new URL('../../crates/', import.meta.url);
-  const code = readdirSync(crates, { recursive: true })
+  return readdirSync(crates, { recursive: true })
     .filter((name) => name.endsWith('.rs') && !name.includes('tests'))
     .map((name) => readFileSync(new URL(name, crates), 'utf8'))
     .join('')
     .replace(/\\\n\s*/g, '');
+}
+
+test('the program still has the messages by which the UI decides', () => {
+  const strings = programCode()
+    .match(/"[^"\n]*"/g)
+    .join('');
+  assert.deepEqual(
+    Object.values(MESSAGES).filter((text) => !strings.includes(text)),
+    [],
+  );
+});
+
+test('each translation has the values of its cause, whose words the program still has', () => {
+  const code = programCode();
   const names = (text) => text.match(/{\w+}/g)?.sort();
   for (const [english, translation] of Object.entries(chineseCauses)) {
     assert.deepEqual(names(translation), names(english), english);

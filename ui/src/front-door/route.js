@@ -97,7 +97,7 @@ const instances = (served, at) =>
         <${BalancedInstances}
           key=${doorKey(door) + balancer.Service + balancer.Filter}
           balancer=${balancer}
-          place=${door.Process || door.Node}
+          place=${t('as seen from {name}', { name: door.Process || door.Node })}
           at=${at}
         />
       `,

@@ -2,6 +2,7 @@
 import { send } from '../api.js';
 import { html, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
+import { MESSAGES } from '../messages.js';
 import { Head, Write, failure, refusal } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { Table, unlessHidden } from '../parts/table.js';
@@ -191,7 +192,7 @@ async function redoNote(path, [last, reverted]) {
       () => false,
     );
   return (
-    (/^undo( to index \d+)?$/.test(last.Reason) ||
+    ([MESSAGES.undo, MESSAGES.undoToIndex].includes(last.Reason.replace(/(?<= )\d+$/, '')) ||
       (last.Reason &&
         reverted &&
         last.versions.some((it) => !it.Deleted) &&

@@ -1,5 +1,6 @@
 // Reads and writes keys. Every write names the version that it replaces, so none is lost.
 import { ApiError, isPartial, send } from '../api.js';
+import { MESSAGES } from '../messages.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { t, visible } from '../text.js';
 
@@ -69,7 +70,7 @@ async function transact(changes, reason = '') {
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 409)) throw error;
     const [{ OpIndex, What }] = JSON.parse(error.body).Errors;
-    throw What.includes('stale')
+    throw What.includes(MESSAGES.staleIndex)
       ? conflict(changes[OpIndex].Key)
       : new ApiError(error.request, 409, What);
   }

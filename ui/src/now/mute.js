@@ -6,7 +6,7 @@ import { Write } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { toWrite } from '../permissions.js';
 import { query } from '../route.js';
-import { clock, duration, rich, t, user, visible } from '../text.js';
+import { clock, relative, rich, t, user, visible } from '../text.js';
 
 /** The last is the longest that the API accepts. */
 const MUTE_HOURS = [1, 4, 12, 24, 72, 168, 720];
@@ -37,7 +37,7 @@ function askToMute({ ID }, what) {
           ${MUTE_HOURS.map(
             (count) => html`
               <option value=${count}>
-                ${t('after {time}, at {end}', { time: duration(count * HOUR_MS), end: clock(Date.now() + count * HOUR_MS) })}
+                ${t('{when}, at {end}', { when: relative((count * HOUR_MS) / 1000), end: clock(Date.now() + count * HOUR_MS) })}
               </option>
             `,
           )}

@@ -88,7 +88,7 @@ function entry(problem) {
         }
         <${Help} label=${t('About this problem')} page=${MANUAL.problems} heading=${problem.Kind} />
       </div>
-      <div class="choices">
+      <div class="problem-actions">
         ${
           href &&
           html`

@@ -37,7 +37,7 @@ function lastFailure(reports, ageMs) {
     last &&
     html`
       ${observedCause(last.Failure.Cause)}${' '}
-      <span class="quiet">${relative(-(last.AgeMs + ageMs) / 1000)}</span>
+      <span class="quiet">(${relative(-(last.AgeMs + ageMs) / 1000)})</span>
       ${rawError(last.Failure.Error)}
     `
   );

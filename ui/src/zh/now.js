@@ -146,7 +146,6 @@ export default {
   'It stays in the list, but no longer changes the verdict or the exit code of “tribune status”.':
     '它仍会留在列表中，但不再影响总体结论和“tribune status”的退出码。',
   'Ends': '结束时间',
-  'after {time}, at {end}': '{time}后，即 {end}',
   'Mute': '静默',
   'Muted until {time}.': '已静默至 {time}。',
   'Unmute this problem?': '取消静默此问题？',
@@ -175,4 +174,5 @@ export default {
   'Failing now': '当前失败',
   'the reports of agents and balancers': 'agent 和负载均衡器的报告',
   'There is no room for all failures.': '失败过多，无法全部记录。',
+  '{when}, at {end}': '{when}，即 {end}',
 };

@@ -85,4 +85,5 @@ export default {
   'No request was reported.': '没有请求的报告。',
   'The reports of other agents may be missing.': '可能缺少其他 agent 的报告。',
   'Routes of front doors': '入口的路由',
+  'as seen from {name}': '{name} 所见',
 };
