@@ -7,6 +7,7 @@
 //! Invariant: the agent never takes a socket file on which another process listens.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, chown};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
-use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, PortTest, Tracker};
+use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, PortTest, Tracker, cause_of_io};
 
 use crate::rlimit;
 use crate::run::spawn_until;
@@ -52,6 +53,8 @@ pub struct Listeners {
     sockets: Vec<SocketFile>,
     outcomes: Outcomes,
     port_tests: Vec<PortTest>,
+    /// The failures of the configured gRPC ports that could not be opened.
+    closed_ports: Vec<Tracker>,
     /// Exists while the certificate of `ports.grpc_tls` cannot be read.
     grpc_certificate_failure: Option<Tracker>,
 }
@@ -87,6 +90,7 @@ impl Listeners {
             sockets: Vec::new(),
             outcomes: handle.api().monitoring.outcomes.clone(),
             port_tests: Vec::new(),
+            closed_ports: Vec::new(),
             grpc_certificate_failure: None,
         };
         // Each address is paired with whether it serves HTTPS.
@@ -178,6 +182,15 @@ impl Listeners {
         None
     }
 
+    /// Reports that the agent runs without one of its gRPC ports, which it will not try again.
+    fn report_closed_grpc_port(&mut self, address: SocketAddr, error: &io::Error) {
+        let activity = Activity::of(Part::Listener).named(&address.to_string());
+        let tracker = self.outcomes.tracker(activity);
+        let message = format!("cannot open the gRPC port {address} until a restart: {error}");
+        tracker.failed(cause_of_io(error), &message);
+        self.closed_ports.push(tracker);
+    }
+
     /// Reports why the gRPC certificate is unusable, or ends that report if `error` is `None`.
     fn report_grpc_certificate(&mut self, config: &RuntimeConfig, error: Option<&Failure>) {
         self.grpc_certificate_failure = error.map(|error| {
@@ -216,6 +229,11 @@ impl Listeners {
             ENDING_TIME_MAX
         };
         let to_failure = cannot_listen(address, purpose);
+        // A gRPC port that is only a default may well be in use, and is not missed.
+        let is_configured = match tls {
+            Some(_) => config.grpc.is_tls_requested,
+            None => !config.dev,
+        };
         let tls = tls.map(|tls| Tls {
             config: tls.subscribe(),
             handshake_time_max: config.limits.https_handshake_timeout,
@@ -228,6 +246,12 @@ impl Listeners {
                     TcpListener::from_std(listener)
                 };
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
+                if let Err(error) = &listener
+                    && purpose == GRPC
+                    && is_configured
+                {
+                    self.report_closed_grpc_port(*address, error);
+                }
                 let listener = listener.map_err(to_failure)?;
                 self.test_port(Port::Tcp(listener.local_addr()?), purpose);
                 Ok(Listener::Tcp(listener, tls))

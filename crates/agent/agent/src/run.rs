@@ -468,7 +468,10 @@ impl Agent {
         spawn_announcers(&handle, participant, &local, shutdown, tasks);
         let api = handle.api();
         let reload_tracker = api.monitoring.outcomes.tracker(Activity::of(Part::Reload));
-        self_checks::spawn(&api, shutdown, tasks);
+        api.security.audit.report_to(&api.monitoring.outcomes);
+        for job in self_checks::jobs(&api) {
+            spawn_until(shutdown, tasks, job);
+        }
         self.reporting
             .spawn(boxed(async move { report_own(&api).await }));
 

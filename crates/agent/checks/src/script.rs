@@ -13,7 +13,6 @@ use tribune_client::io_text;
 use tribune_reporting::cause_of_file;
 use tribune_state::catalog::CheckStatus;
 
-use super::failed;
 use super::output::Tail;
 
 /// Runs the program. Dropping the future kills it. The error is the check's output.
@@ -29,7 +28,10 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
         Ok(status) => status.ok_or("it did not exit")?,
         Err(error) => {
             let output = spawn_failure(program, &error);
-            return Ok(failed(output, Some(cause_of_file(&error))));
+            return Ok(ProbeOutcome {
+                obstacle: Some(cause_of_file(&error)),
+                ..ProbeOutcome::new(CheckStatus::Critical, output)
+            });
         }
     };
     let mut output = tail.text();

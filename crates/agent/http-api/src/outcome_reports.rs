@@ -1,6 +1,7 @@
 //! Sends reports of outcomes to the leader: the agent's own, and those that it passes on for a
 //! balancer. See ADR 44.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -27,21 +28,26 @@ pub fn own_reporter(api: &Api) -> Reporter {
 /// Samples and reports this agent's outcomes until the future is dropped.
 pub async fn report_own(api: &Api) {
     let reporter = own_reporter(api);
-    let send = |report| Box::pin(send_if_connected(api, report)) as _;
+    let had_leader = AtomicBool::new(true);
+    let send = |report| Box::pin(send_if_current(api, &had_leader, report)) as _;
     keep_reporting(&api.monitoring.outcomes, &reporter, &send).await;
 }
 
 /// Tells the leader that this agent is stopping, so that it does not count as silent. Call this
 /// after the future of [`report_own`] was dropped.
 pub async fn report_stop(api: &Api) {
-    let last = send_if_connected(api, Report::last_of(own_reporter(api)));
-    let _ = timeout(LAST_REPORT_TIME_MAX, last).await;
+    if api.cluster.contact().known_leader {
+        let last = send(api, Report::last_of(own_reporter(api)));
+        let _ = timeout(LAST_REPORT_TIME_MAX, last).await;
+    }
 }
 
-/// Sends a report only if it can arrive now. One that waited for a leader would describe an outage
-/// that is over.
-async fn send_if_connected(api: &Api, report: Report) -> Delivery {
-    if api.cluster.contact().known_leader {
+/// Sends a report only if there is a leader, and there was one at the previous attempt too.
+/// Otherwise the report could describe an outage that is over when it arrives.
+async fn send_if_current(api: &Api, had_leader: &AtomicBool, report: Report) -> Delivery {
+    let has_leader = api.cluster.contact().known_leader;
+    let had_leader = had_leader.swap(has_leader, Ordering::Relaxed);
+    if has_leader && had_leader {
         send(api, report).await
     } else {
         Delivery::Failed

@@ -161,7 +161,14 @@ impl Driver {
         }
         self.outcomes.record(&self.core, &input, setback);
         log::task_result(&input);
+        let probed_check = match &input {
+            Input::Probed(result) => Some(result.check.clone()),
+            _ => None,
+        };
         self.step(input);
+        if let Some(check) = probed_check {
+            log::check_decision(&self.published.borrow(), &check);
+        }
         if has_catalog_rows {
             log::comparison(self.core.catalog_progress());
             self.outcomes

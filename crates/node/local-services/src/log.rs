@@ -7,7 +7,7 @@ use tribune_agent_core::{
 };
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::CheckStatus;
-use tribune_state::ids::ServiceId;
+use tribune_state::ids::{CheckId, ServiceId};
 
 use super::LocalRows;
 
@@ -286,6 +286,16 @@ pub(super) fn task_result(input: &Input) {
         Input::Persisted(Ok(())) => debug!("saved the registered services and checks"),
         _ => {}
     }
+}
+
+/// Logs the status of a check after a run. Thresholds and flap damping can make it differ from what
+/// the run has found.
+pub(super) fn check_decision(published: &LocalRows, check: &CheckId) {
+    debug!(
+        %check,
+        status = published.checks.get(check.as_str()).map(|row| row.status.as_str()),
+        "decided the status of a check"
+    );
 }
 
 /// Logs what a comparison with the catalog has decided.

@@ -5,30 +5,32 @@ mod clock;
 mod disk;
 mod joining;
 
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
+use tribune_base::task::{Task, boxed};
 use tribune_http_api::Api;
 
 pub use self::disk::keep_testing_data_dir;
-use crate::run::spawn_until;
 
-/// Starts the jobs that this agent's role and configuration call for.
-pub fn spawn(api: &Api, shutdown: &CancellationToken, tasks: &mut JoinSet<()>) {
+/// Returns the jobs that this agent's role and configuration call for.
+pub fn jobs(api: &Api) -> Vec<Task> {
     let config = &api.config;
-    let outcomes = &api.monitoring.outcomes;
+    let outcomes = || api.monitoring.outcomes.clone();
+    let mut jobs = Vec::new();
     // Servers compare their clocks as part of the diagnosis, which can also blame the leader's.
     if !config.role.server {
-        let comparisons = clock::keep_comparing(api.cluster.clone(), outcomes.clone());
-        spawn_until(shutdown, tasks, comparisons);
+        jobs.push(boxed(clock::keep_comparing(
+            api.cluster.clone(),
+            outcomes(),
+        )));
     }
     if !config.join.agents.is_empty() {
-        let joins = joining::report(api.membership.lan.clone(), outcomes.clone());
-        spawn_until(shutdown, tasks, joins);
+        jobs.push(boxed(joining::report(
+            api.membership.lan.clone(),
+            outcomes(),
+        )));
     }
-    if let Some(path) = &config.log.file {
+    if let Some(path) = config.log.file.clone() {
         let log = api.monitoring.log.clone();
-        let tests = disk::keep_testing_log_file(log, path.clone(), outcomes.clone());
-        spawn_until(shutdown, tasks, tests);
+        jobs.push(boxed(disk::keep_testing_log_file(log, path, outcomes())));
     }
-    api.security.audit.report_to(outcomes);
+    jobs
 }

@@ -1,7 +1,7 @@
 //! What the background jobs of a real agent report, and that a repair ends the report.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
 use serde_json::Value;
 use tribune_testkit::{Agent, AgentCommand, free_port, wait_until_equal};
@@ -101,6 +101,34 @@ fn an_agent_that_cannot_join_knows_why_it_has_no_server() {
         &client,
         &["web1 server-connection no-servers", "web1 join unknown"],
     );
+}
+
+#[test]
+fn the_end_of_an_outage_brings_no_report_about_it() {
+    let dir = temp_dir();
+    let servers = [server(&dir.path().join("server"))];
+    let first_run = start(&servers[0]);
+    let data = dir.path().join("client");
+    let command = AgentCommand::client(program_path(), "web1", &data, &servers);
+    let mut client = start(&command.arg("-log-level=debug"));
+    let is_reported = "failing=0 delivery=Accepted";
+    client.process.wait_for_log(is_reported).unwrap();
+
+    first_run.process.kill();
+    let is_held_back = "failing=1 delivery=Failed";
+    client.process.wait_for_log(is_held_back).unwrap();
+    let _server = start(&servers[0]);
+    await_failing(&client, &[]);
+    assert!(!client.process.log().contains("failing=1 delivery=Accepted"));
+}
+
+#[test]
+fn a_grpc_port_that_another_program_has_is_reported() {
+    let dir = temp_dir();
+    let other_program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = other_program.local_addr().unwrap().port();
+    let agent = start(&server(dir.path()).arg(format!("-grpc-port={port}")));
+    await_failing(&agent, &["node1 listener port-in-use"]);
 }
 
 #[test]
