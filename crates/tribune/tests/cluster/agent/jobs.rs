@@ -125,9 +125,9 @@ fn the_end_of_an_outage_brings_no_report_about_it() {
 #[test]
 fn a_grpc_port_that_another_program_has_is_reported() {
     let dir = temp_dir();
-    let other_program = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = other_program.local_addr().unwrap().port();
-    let agent = start(&server(dir.path()).arg(format!("-grpc-port={port}")));
+    let command = server(dir.path());
+    let _other_program = TcpListener::bind(("127.0.0.1", command.ports["grpc"])).unwrap();
+    let agent = start(&command);
     await_failing(&agent, &["node1 listener port-in-use"]);
 }
 
