@@ -254,7 +254,7 @@ test('checks of services, sidecars and nodes, and planned work', (t) =>
     },
     {
       id: 'service-maintenance/mail',
-      says: /mail has an instance in maintenance[^]*tribune maint -disable -service=mail/,
+      says: /mail has an instance in maintenance[^]*tribune maint -disable -node=c2 -service=mail/,
       ...toggle(other, 'agent/service/maintenance/mail?'),
     },
     {
@@ -431,7 +431,7 @@ test('a client agent that is cut off, and a server that has left', async (t) => 
     {
       id: 'node-cut-off/c4',
       cause: async () => (repair = await site.startCutOffAgent()),
-      says: /The node c4 is cut off[^]*Check TLS/,
+      says: /The node c4 is cut off[^]*The log of the agent on c4/,
       fix: () => repair(),
     },
     {

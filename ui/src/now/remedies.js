@@ -23,7 +23,7 @@ export function evidence(problem) {
 }
 
 /** @param {OutcomeCause} cause @param {Problem} problem @returns {View} */
-export function remedy({ Code, Token, Previous = '' }, problem) {
+export function remedy({ Code, Token }, problem) {
   const values = { machine: machineOf(problem) };
   switch (Code) {
     case 'token-not-found':
@@ -66,8 +66,8 @@ export function remedy({ Code, Token, Previous = '' }, problem) {
       return t('Give one of the two agents another node_name, and restart it.');
     case 'node-renamed':
       return rich(
-        'Run tribune operator readmit for the previous name, {name}, or give the agent that name again.',
-        { name: user(Previous) },
+        'Delete the file node-token in the data directory on {machine}, and restart the agent.',
+        values,
       );
     case 'invalid-configuration':
       return rich('Correct what the error names on {machine}.', values);

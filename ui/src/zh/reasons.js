@@ -160,8 +160,6 @@ export default {
     '请校正 {machine} 上的时钟，证书和令牌的校验都依赖它。',
   'Give one of the two agents another node_name, and restart it.':
     '请为其中一个 agent 换一个 node_name，然后重启它。',
-  'Run tribune operator readmit for the previous name, {name}, or give the agent that name again.':
-    '请对旧名称 {name} 运行 tribune operator readmit，或让该 agent 改回旧名称。',
   'Correct what the error names on {machine}.': '请在 {machine} 上更正错误中指出的内容。',
   'Restart that process on {machine}.': '请重启 {machine} 上的该进程。',
   'Set a valid token in {setting} on {machine}.':
@@ -173,4 +171,6 @@ export default {
   'Give the application that calls {machine} a valid token.':
     '请为调用 {machine} 的应用提供有效的令牌。',
   'Replace that token on {machine}.': '请更换 {machine} 上的该令牌。',
+  'Delete the file node-token in the data directory on {machine}, and restart the agent.':
+    '请删除 {machine} 上数据目录中的 node-token 文件，然后重启该 agent。',
 };
