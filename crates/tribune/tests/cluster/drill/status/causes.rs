@@ -92,10 +92,16 @@ fn truth(fault: &Fault) -> Truth {
         },
         Fault::ShiftClock { .. } => (&[CLOCK], &[CERTIFICATE, SERVER_GONE, CUT_OFF, CHECK]),
         // Nobody else can see why a process does not start, so it is enough to say that it is gone.
-        Fault::RemoveFile { then, .. } if *then == AfterRemoval::Restart => (
-            &[FILE, AGENT_GONE, CHECK, REPORTER_GONE],
-            &[REFUSED, LOST_IDENTITY, TOKEN, CERTIFICATE],
-        ),
+        Fault::RemoveFile { then, path, .. } if *then == AfterRemoval::Restart => {
+            if path.starts_with("config") || path.starts_with("data") {
+                (
+                    &[FILE, AGENT_GONE],
+                    &[REFUSED, LOST_IDENTITY, TOKEN, CERTIFICATE, CHECK],
+                )
+            } else {
+                (&[FILE, REFUSED, CHECK, REPORTER_GONE], &[])
+            }
+        }
         Fault::RemoveFile { .. } => (&[FILE], &[SERVER_GONE, INVALID_CONFIGURATION]),
     };
     Truth { causes, effects }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub const DOOR_PORT: u16 = 8080;
 pub const HTTP_PORT: u16 = 8500;
 pub const DNS_PORT: u16 = 8600;
 const DISK_MIB: u64 = 128;
+/// An agent needs a fraction of this to start.
+const START_TIME: Duration = Duration::from_secs(3);
 /// Longer than an election, so that the operator's requests fail only if the cluster does.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -226,8 +228,11 @@ impl Cluster {
         self.path(&format!("{}.clock", host.node()))
     }
 
+    /// The agents come first, because the other programs need them to start.
     pub fn programs(&self) -> Vec<Program> {
-        self.programs.values().cloned().collect()
+        let mut programs: Vec<_> = self.programs.values().cloned().collect();
+        programs.sort_by_key(|program| program.role != Role::Agent);
+        programs
     }
 
     pub fn process(&self, name: &str) -> Result<&Process> {
@@ -267,7 +272,10 @@ impl Cluster {
         run.args(program.arguments.split(' '))
             .current_dir(self.disk(host))
             .gid(host.group());
-        let process = Process::spawn(name, &mut run, None)?;
+        let mut process = Process::spawn(name, &mut run, None)?;
+        if program.role == Role::Agent {
+            await_listener(&mut process, host)?;
+        }
         self.running.insert(name.to_owned(), process);
         Ok(())
     }
@@ -368,6 +376,19 @@ impl Cluster {
         let path = format!("acl/token/{accessor}");
         self.send(self.entry, "DELETE", &path, "").map(drop)
     }
+}
+
+/// Gives an agent the time to open its API, without which a sidecar exits at its start. During a
+/// fault, the agent may never get that far.
+fn await_listener(agent: &mut Process, host: Host) -> Result<()> {
+    wait_until("the agent listens", || {
+        let has_given_up = agent.check_running().is_err() || agent.started.elapsed() > START_TIME;
+        if !has_given_up {
+            TcpStream::connect(host.port(HTTP_PORT))?;
+        }
+        Ok(())
+    })
+    .map(drop)
 }
 
 /// Sends a request to the agent of a host, and returns the body of a successful response.

@@ -45,9 +45,9 @@ fn status_reports_what_clients_see() {
     let settings = Settings::from_environment();
     let mut tally = Tally::new(settings.evidence.clone());
     for seed in env_number("SEED", 1).. {
-        println!("SEED={seed}");
+        tally.begin_seed(seed);
         if let Err(error) = run_seed(seed, &directory, &settings, &mut tally) {
-            tally.add_violation(seed, &Violation::DrillFailed(format!("{error:#}")), "");
+            tally.add_violation(&Violation::DrillFailed(format!("{error:#}")), "");
         }
         if settings.is_over(&tally) {
             break;

@@ -43,7 +43,6 @@ pub struct Session {
     pub client_token: Token,
     pub services: Services,
     pub cluster: Cluster,
-    seed: u64,
     past_faults: PastFaults,
 }
 
@@ -62,7 +61,6 @@ impl Session {
             client_token,
             services,
             cluster,
-            seed,
             past_faults: PastFaults::default(),
         };
         let mut round = session.begin_round();
@@ -103,19 +101,19 @@ impl Session {
         }
 
         result.round_time = started.elapsed();
-        tally.add_fault(self.seed, &fault, &result);
+        tally.add_fault(&fault, &result);
         let evidence = format!(
             "{fault}\nIt was repaired after {:.1?}.\n{}{logs}",
             result.fault_time,
             round.watch.timeline()
         );
         for violation in &round.violations {
-            tally.add_violation(self.seed, violation, &evidence);
+            tally.add_violation(violation, &evidence);
         }
         if !is_quick {
-            tally.add_slow_recovery(self.seed, &evidence);
+            tally.add_slow_recovery(&evidence);
         } else if result.verdict == Some(Verdict::Unknown) {
-            tally.keep_evidence(self.seed, "unknown-cause", &evidence);
+            tally.keep_evidence("unknown-cause", &evidence);
         }
         Ok(has_recovered)
     }
@@ -194,15 +192,15 @@ impl Session {
         let has_recovered = self.await_recovery(&mut round);
 
         let steps = steps.join(", ");
-        tally.add_work(self.seed, &steps, has_client_failed);
+        tally.add_work(&steps, has_client_failed);
         let evidence = format!("{steps}\n{}", round.watch.timeline());
         for violation in &round.violations {
-            tally.add_violation(self.seed, violation, &evidence);
+            tally.add_violation(violation, &evidence);
         }
         if !has_recovered {
-            tally.add_slow_recovery(self.seed, &evidence);
+            tally.add_slow_recovery(&evidence);
         } else if has_client_failed {
-            tally.keep_evidence(self.seed, "clients-failed-in-work", &evidence);
+            tally.keep_evidence("clients-failed-in-work", &evidence);
         }
         Ok(has_recovered)
     }

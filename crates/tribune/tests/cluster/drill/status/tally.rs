@@ -72,6 +72,9 @@ impl FaultResult {
 pub struct Tally {
     evidence: PathBuf,
     started: Instant,
+    seed: u64,
+    /// The number of finished rounds with that seed.
+    round: usize,
     faults: usize,
     faults_with_failed_clients: usize,
     work_rounds: usize,
@@ -86,6 +89,8 @@ impl Tally {
         Tally {
             evidence,
             started: Instant::now(),
+            seed: 0,
+            round: 0,
             faults: 0,
             faults_with_failed_clients: 0,
             work_rounds: 0,
@@ -96,7 +101,13 @@ impl Tally {
         }
     }
 
-    pub fn add_fault(&mut self, seed: u64, fault: &Fault, result: &FaultResult) {
+    pub fn begin_seed(&mut self, seed: u64) {
+        println!("SEED={seed}");
+        self.seed = seed;
+        self.round = 0;
+    }
+
+    pub fn add_fault(&mut self, fault: &Fault, result: &FaultResult) {
         self.faults += 1;
         self.faults_with_failed_clients += usize::from(result.failed_clients > 0);
         let status = match result.verdict.zip(result.reported_after) {
@@ -106,39 +117,35 @@ impl Tally {
             }
             None => "no problem reported".to_owned(),
         };
-        println!(
-            "SEED={seed} round {}: {fault} | {} clients failed | {status} | {:.0?} of {:.0?}",
-            self.round(),
-            result.failed_clients,
-            result.fault_time,
-            result.round_time
-        );
+        self.end_round(&format!(
+            "{fault} | {} clients failed | {status} | {:.0?} of {:.0?}",
+            result.failed_clients, result.fault_time, result.round_time
+        ));
     }
 
-    pub fn add_work(&mut self, seed: u64, steps: &str, has_client_failed: bool) {
+    pub fn add_work(&mut self, steps: &str, has_client_failed: bool) {
         self.work_rounds += 1;
         self.work_rounds_with_failed_clients += usize::from(has_client_failed);
         let clients = if has_client_failed { "a" } else { "no" };
-        let round = self.round();
-        println!("SEED={seed} round {round}: {steps} | {clients} client failed");
+        self.end_round(&format!("{steps} | {clients} client failed"));
     }
 
-    pub fn add_violation(&mut self, seed: u64, violation: &Violation, evidence: &str) {
+    pub fn add_violation(&mut self, violation: &Violation, evidence: &str) {
         let name = violation.name();
         *self.violations.entry(name).or_default() += 1;
         println!("  VIOLATION {name}: {}", violation.details());
         let evidence = format!("{}\n\n{evidence}", violation.details());
-        self.keep_evidence(seed, name, &evidence);
+        self.keep_evidence(name, &evidence);
     }
 
     /// Neither rule says how soon a repair must work, so this does not fail the drill.
-    pub fn add_slow_recovery(&mut self, seed: u64, evidence: &str) {
+    pub fn add_slow_recovery(&mut self, evidence: &str) {
         self.slow_recoveries += 1;
-        self.keep_evidence(seed, "slow-recovery", evidence);
+        self.keep_evidence("slow-recovery", evidence);
     }
 
-    pub fn keep_evidence(&self, seed: u64, name: &str, evidence: &str) {
-        let file = format!("seed-{seed}-round-{}-{name}.txt", self.round());
+    pub fn keep_evidence(&self, name: &str, evidence: &str) {
+        let file = format!("seed-{}-round-{}-{name}.txt", self.seed, self.round);
         let path = self.evidence.join(file);
         fs::create_dir_all(&self.evidence).expect("a directory for the evidence");
         fs::write(&path, evidence).expect("a file for the evidence");
@@ -156,8 +163,9 @@ impl Tally {
         has_enough_true_causes && !self.has_violations()
     }
 
-    fn round(&self) -> usize {
-        self.faults + self.work_rounds
+    fn end_round(&mut self, line: &str) {
+        self.round += 1;
+        println!("SEED={} round {}: {line}", self.seed, self.round);
     }
 
     fn count(&self, verdict: Verdict) -> usize {
