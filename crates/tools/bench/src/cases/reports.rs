@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
+use tribune_agent_core::clock_comparison::{ClockReading, Comparison, ComparisonSchedule};
 use tribune_bench::report::Report;
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{
@@ -21,9 +22,6 @@ use super::run::SETTLE;
 use super::views::Servers;
 use crate::Options;
 
-/// The shortest pause between two comparisons of a correct clock. Real agents wait up to twice as
-/// long.
-const COMPARISON_PAUSE: Duration = Duration::from_secs(600);
 /// A multiple of the five seconds after which an idle agent asks for its server's status.
 const TURN: Duration = Duration::from_secs(20);
 const TURNS: usize = 5;
@@ -119,7 +117,7 @@ async fn start_reporting(agents: &[ClientAgent]) -> Result<()> {
 
 /// Compares as many clocks as all agents together do in this time.
 async fn compare_clocks(agents: &[ClientAgent], time: Duration) -> Result<()> {
-    let mut ticks = interval(COMPARISON_PAUSE / u32::try_from(agents.len())?);
+    let mut ticks = interval(shortest_comparison_pause() / u32::try_from(agents.len())?);
     let mut comparisons = JoinSet::new();
     let began = Instant::now();
     for agent in agents {
@@ -130,6 +128,22 @@ async fn compare_clocks(agents: &[ClientAgent], time: Duration) -> Result<()> {
         comparisons.spawn(ask_for_time(agent.clone()));
     }
     comparisons.join_all().await.into_iter().collect()
+}
+
+/// The shortest time for which a real agent trusts a correct clock.
+fn shortest_comparison_pause() -> Duration {
+    let after = |time| ClockReading {
+        monotonic: time,
+        wall: time,
+    };
+    let without_jitter = 0;
+    let mut schedule = ComparisonSchedule::new(without_jitter);
+    let mut pause = Duration::ZERO;
+    schedule.record(after(pause), Comparison::Agrees);
+    while !schedule.is_due(after(pause)) {
+        pause += Duration::from_secs(1);
+    }
+    pause
 }
 
 async fn send_first_report(agent: &ClientAgent, node: String) -> Result<()> {
