@@ -7,11 +7,17 @@ import { signal, useEffect, useState } from './lib.js';
 /** The shortest time between two requests for the same data, and for the other data. */
 const PACE_MS = 2000;
 const OTHERS_PACE_MS = 4000;
+/** A refused request would be refused again, and each refusal is logged and counted. */
+const REFUSED_PACE_MS = 30_000;
 /** The age of the data is known at least this often. */
 const WAIT = '5s';
 /** A browser has six connections to an agent. With more visible tabs than this, none waits. */
 const WAITING_TABS_MAX = 4;
 const TAB_SILENCE_MS_MAX = 15_000;
+
+/** @typedef {object} LiveOptions
+ * @property {string} [topic] That of the feed, if the first path is about one key or service.
+ * @property {number} [paceMs] Replaces the usual time between two requests. */
 
 export const hasLeader = signal(true);
 export const isPaused = signal(false);
@@ -56,13 +62,14 @@ document.addEventListener('visibilitychange', () => {
 /** Repeats one request until `ends`.
  * @param {string | ((ends: AbortSignal) => Promise<unknown>)} source @param {boolean} isFirst
  * @param {AbortSignal} ends @param {(change: Loaded<unknown>) => void} update
- * @param {string} topic That of the feed whose events repeat it, if there is one. */
-async function follow(source, isFirst, ends, update, topic) {
+ * @param {LiveOptions} options */
+async function follow(source, isFirst, ends, update, { topic, paceMs }) {
   let more = '';
   /** @type {(() => Promise<boolean>) | undefined} */
   let changed;
   for (let round = 0; !ends.aborted && (round === 0 || !isPaused.peek()); round++) {
     const began = Date.now();
+    let pace = paceMs ?? (isFirst ? PACE_MS : OTHERS_PACE_MS);
     try {
       const { data, headers } =
         typeof source === 'string'
@@ -83,12 +90,13 @@ async function follow(source, isFirst, ends, update, topic) {
       if (ends.aborted) return;
       if (!(error instanceof ApiError)) throw error;
       more = '';
+      if (error.status === 403) pace = REFUSED_PACE_MS;
       // An outage keeps the old data. A refusal does not.
       const isOutage = !error.status || error.status === 429 || error.status >= 500;
       update(isOutage ? { error } : { error, data: undefined });
       if (isFirst) freshness.value = { at: isOutage ? freshness.peek().at : 0, error };
     }
-    const pause = (isFirst ? PACE_MS : OTHERS_PACE_MS) - (Date.now() - began);
+    const pause = pace - (Date.now() - began);
     await new Promise((done) => setTimeout(done, pause));
     if (!(await changed?.())) changed = undefined;
   }
@@ -97,9 +105,9 @@ async function follow(source, isFirst, ends, update, topic) {
 /** The data of some paths of the API, in their order. While a path changes, its old data stays.
  * @param {(string | false | ((ends: AbortSignal) => Promise<unknown>))[]} sources
  * @param {boolean} mayWait False for a part of the page other than the main one.
- * @param {string} topic That of the first path, for a page about one key or service.
+ * @param {LiveOptions} options
  * @returns {Loaded<any>[]} */
-export function useLive(sources, mayWait = true, topic = '') {
+export function useLive(sources, mayWait = true, options = {}) {
   const [all, setAll] = useState(/** @type {(Loaded<unknown> & {path: string})[]} */ ([]));
   const states = [token, generation, isVisible, isPaused, isCrowded].map((it) => it.value);
   useEffect(() => {
@@ -117,7 +125,7 @@ export function useLive(sources, mayWait = true, topic = '') {
             const kept = old[at]?.path === String(source) ? old[at] : { path: String(source) };
             return Object.assign([...old], { [at]: { ...kept, ...change } });
           }),
-        topic,
+        options,
       );
     });
     return () => control.abort();
