@@ -103,9 +103,8 @@ impl From<HttpError> for RpcError {
                 RpcError::Busy(error.text.into())
             }
             None
-            | Some(ErrorCause::MissingToken | ErrorCause::DiskFull | ErrorCause::InvalidRequest) => {
-                RpcError::failed(error.text)
-            }
+            | Some(ErrorCause::MissingToken | ErrorCause::DiskFull)
+            | Some(ErrorCause::InvalidRequest) => RpcError::failed(error.text),
         }
     }
 }
