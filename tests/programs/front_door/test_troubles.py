@@ -95,7 +95,7 @@ def test_refused_tags_are_a_warning_unless_their_service_may_have_no_host(sandbo
 
     (problem,) = wait_for_problems(agent, "balancer-tags/shop")
     assert problem["Severity"] == "warning"
-    assert problem["Command"] == "tribune lb routes -node=node1"
+    assert problem["Command"] == "tribune lb routes -node=dev"
     assert [gauge(name) for name in ("failing", "closed_routes", "refused_tags")] == [0, 1, 2]
     assert balancer.stop() == 0
     assert agent.api.status("/v1/kv/tribune/certificate-reports/?keys") == 404
