@@ -93,6 +93,9 @@ pub enum Part {
     /// The job that keeps a mesh proxy's plan and certificate up to date. The name is the proxy's
     /// id.
     ProxyUpdates,
+    /// The job of a `sync` block without a key prefix. The name is its destination. A block with a
+    /// prefix reports the version that it could not apply instead.
+    FileSync,
 
     /// A part of a later version.
     #[default]
@@ -123,7 +126,8 @@ impl Part {
             | Part::Reload
             | Part::Certificate
             | Part::BalancerUpdates
-            | Part::ProxyUpdates => true,
+            | Part::ProxyUpdates
+            | Part::FileSync => true,
         }
     }
 }

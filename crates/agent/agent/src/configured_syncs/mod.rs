@@ -10,10 +10,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_api::push::SyncStatus;
 use tribune_base::task::boxed;
+use tribune_cluster::Cluster;
 use tribune_file_sync::{Block, SyncSettings};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::reports::Reports;
 use tribune_metrics::{ComputedGauge, count_as_f64};
+use tribune_reporting::{Activity, Cause, Part, Tracker};
 
 use crate::watch_handlers;
 
@@ -100,6 +102,14 @@ impl FileSyncs {
             reports.add_block(block.status());
         }
 
+        let api = self.handle.api();
+        let cluster = api.cluster.clone();
+        let activity =
+            Activity::of(Part::FileSync).named(&settings.destination().to_string_lossy());
+        let tracker = reports
+            .is_none()
+            .then(|| api.monitoring.outcomes.tracker(activity));
+
         let run = self.ending.clone().run_until_cancelled_owned(async move {
             loop {
                 let has_news_to_log = block.update().await;
@@ -109,10 +119,22 @@ impl FileSyncs {
                 if let Some(reports) = &reports {
                     reports.set_block(block.status());
                 }
+                if let Some(tracker) = &tracker {
+                    record(&block, tracker, &*cluster);
+                }
             }
         });
         let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
         AbortOnDropHandle::new(task)
+    }
+}
+
+/// Reports the result of an update. A failure without a leader is no fault of the block.
+fn record(block: &Block, tracker: &Tracker, cluster: &dyn Cluster) {
+    if block.status().error.is_empty() {
+        tracker.succeeded();
+    } else if cluster.contact().known_leader {
+        tracker.failed(Cause::Unknown, &block.error_without_values());
     }
 }
 

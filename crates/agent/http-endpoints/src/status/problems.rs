@@ -13,11 +13,13 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, Read};
 use tribune_diagnosis::report::Diagnosis;
 use tribune_diagnosis::{
-    Audience, FailingRows, PROBLEMS_OF_KIND_MAX, of_old_servers, of_silent_datacenter,
-    without_servers,
+    Audience, FailingRows, PROBLEMS_OF_KIND_MAX, Viewer, of_cut_off_agent, of_old_servers,
+    of_silent_datacenter, with_own_failures,
 };
+use tribune_http_api::outcome_reports::own_reporter;
 use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
+use tribune_outcomes::{Cause, Failure, KnownReport, Part, Report};
 use tribune_state::acl::Denial;
 use tribune_state::paged_lists::{List, ListQuery, Listed, StatusSelection};
 use tribune_state::{Caller, query};
@@ -28,6 +30,8 @@ const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
 /// How long a client agent that has no connection to a server yet waits for one to connect and list
 /// the datacenter's problems. After that, the agent reports that no server answers.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long an agent without servers waits for the permissions of the caller's token.
+const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
@@ -67,7 +71,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         // This server was asked in-process, so the error cannot mean that no server is reachable.
         Err(error) if is_diagnosed_here => return Err(error.into()),
-        Err(error) => without_answer(&api, audience, error).await?,
+        Err(error) => without_answer(&api, audience, &call.caller, error).await?,
     };
     Ok(Reply::json(&diagnosis, layout))
 }
@@ -123,6 +127,7 @@ fn before_first_election(outcome: CallOutcome) -> CallOutcome {
 async fn without_answer(
     api: &Api,
     audience: Audience,
+    caller: &Caller,
     error: ClusterError,
 ) -> Result<Diagnosis, ClusterError> {
     // `LeadershipLost` also means that no server has answered: it is returned if the connection
@@ -134,12 +139,40 @@ async fn without_answer(
     if audience.is_remote {
         return Ok(of_silent_datacenter(datacenter, last_heard_ms(api)));
     }
-    let cause = match api.membership.lan.why_only_consul() {
-        Some(cause) => Some(cause),
-        None => api.cluster.why_no_leader().await,
+    let own = KnownReport {
+        report: Arc::new(api.monitoring.outcomes.report(own_reporter(api))),
+        age_ms: 0,
+        is_silent: false,
     };
-    let cause = cause.as_deref().unwrap_or("no server answers in time");
-    Ok(without_servers(datacenter, cause, last_heard_ms(api)))
+    let explanation = api.why_no_leader().await;
+    let failure = Failure {
+        cause: connection_cause(&own.report),
+        error: explanation.unwrap_or_else(|| "no server answers in time".to_owned()),
+    };
+    let diagnosis = of_cut_off_agent(datacenter, &failure, last_heard_ms(api));
+    // Without a server, the agent knows only the permissions of tokens that it has seen before.
+    let permissions = timeout(PERMISSIONS_WAIT_MAX, access::permissions(api, caller)).await;
+    let Ok(Ok(permissions)) = permissions else {
+        return Ok(diagnosis);
+    };
+    let viewer = Viewer {
+        permissions: &permissions,
+        audience,
+    };
+    Ok(with_own_failures(diagnosis, &own, wall_ms(), viewer))
+}
+
+/// Returns why the agent's connections to the servers fail, if its report says so.
+fn connection_cause(own: &Report) -> Cause {
+    let connection = own
+        .failing()
+        .find(|row| row.activity.part == Part::ServerConnection);
+    let last = connection.and_then(|row| row.last_failure.as_ref());
+    match last.map(|last| &last.failure.cause) {
+        // This would only repeat the problem.
+        None | Some(Cause::NoServers) => Cause::Unknown,
+        Some(cause) => cause.clone(),
+    }
 }
 
 /// Returns when this agent last heard from a server, in milliseconds since 1970.

@@ -21,6 +21,7 @@ pub use self::catalog::notable_checks;
 pub(crate) use self::catalog::of_check;
 pub use self::clocks::next_clock_offset_s;
 pub use self::configuration::failed_rollouts;
+pub(crate) use self::outcomes::agents::of_cut_off_agent;
 pub(crate) use self::upkeep::certificates::{day_of, expiring};
 use crate::access::{Viewer, visible_reports};
 use crate::balancers;

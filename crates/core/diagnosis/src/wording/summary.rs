@@ -151,6 +151,7 @@ fn of_agent(problem: &Problem) -> String {
         }
         Part::BalancerUpdates => format!("A load balancer on {nodes} gets no updates."),
         Part::ProxyUpdates => format!("The proxy {name} on {nodes} gets no updates."),
+        Part::FileSync => format!("The sync block for {name} fails on {nodes}."),
         Part::Other => format!("A part of the agent fails on {nodes}."),
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tribune_testkit::{Agent, AgentCommand, free_port, wait_until_equal};
 
 use crate::support::loop_disk::run;
@@ -101,6 +101,21 @@ fn an_agent_that_cannot_join_knows_why_it_has_no_server() {
         &client,
         &["web1 server-connection no-servers", "web1 join unknown"],
     );
+
+    fs::remove_file(dir.path().join("identity.json")).unwrap();
+    let problems = || -> anyhow::Result<Vec<Value>> {
+        let mut diagnosis: Value = serde_json::from_str(&client.get("/v1/status/problems")?)?;
+        Ok(serde_json::from_value(diagnosis["Problems"].take())?)
+    };
+    let kinds = || Ok(problems()?.iter().map(|row| row["Kind"].clone()).collect());
+    wait_until_equal(
+        "the problems",
+        &json!(["no-servers", "disk-failing"]),
+        kinds,
+    )
+    .unwrap();
+    let error = problems().unwrap()[0]["Error"].to_string();
+    assert!(error.contains(&format!("cannot join {nobody}")), "{error}");
 }
 
 #[test]
@@ -129,6 +144,23 @@ fn a_grpc_port_that_another_program_has_is_reported() {
     let _other_program = TcpListener::bind(("127.0.0.1", command.ports["grpc"])).unwrap();
     let agent = start(&command);
     await_failing(&agent, &["node1 listener port-in-use"]);
+}
+
+#[test]
+fn a_sync_block_without_keys_reports_that_it_cannot_write() {
+    let dir = temp_dir();
+    let template = dir.path().join("template");
+    fs::write(&template, "text").unwrap();
+    let obstacle = dir.path().join("out");
+    fs::write(&obstacle, "not a directory").unwrap();
+    let file = obstacle.join("file");
+    let block = format!("sync {{ template = {template:?} file = {file:?} }}");
+    let agent = start(&server(&dir.path().join("data")).config(&block));
+    await_failing(&agent, &["node1 file-sync unknown"]);
+
+    fs::remove_file(&obstacle).unwrap();
+    fs::create_dir(&obstacle).unwrap();
+    await_failing(&agent, &[]);
 }
 
 #[test]

@@ -4,10 +4,10 @@
 //! a later version, is `agent-failing`.
 
 use serde::Serialize;
-use tribune_outcomes::{Cause, Part, ReporterKind};
+use tribune_outcomes::{Cause, KnownReport, Part, ReporterKind};
 
 use super::requests::is_for_service;
-use super::{FailingActivity, failing_activities};
+use super::{FailingActivity, failing_activities, failing_in};
 use crate::finding::{Dependency, Escalation, Finding, node_key};
 use crate::report::{ProblemKind, Severity};
 use crate::rules::Evidence;
@@ -36,6 +36,19 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         findings.push(finding);
     }
     findings
+}
+
+/// Returns the failures of an agent that reaches no server, apart from that connection itself.
+/// Requests for a service are left out, because judging them needs the catalog.
+pub(crate) fn of_cut_off_agent(own: &KnownReport, now_ms: u64) -> Vec<Finding> {
+    let is_wanted = |failing: &FailingActivity<'_>| {
+        failing.activity.part != Part::ServerConnection && !is_for_service(failing)
+    };
+    let finding = |failing| Finding {
+        severity: severity(&failing),
+        ..of_activity(&failing, now_ms)
+    };
+    failing_in(own).filter(is_wanted).map(finding).collect()
 }
 
 fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
@@ -101,6 +114,7 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         | Part::Certificate
         | Part::BalancerUpdates
         | Part::ProxyUpdates
+        | Part::FileSync
         | Part::Other => Severity::Warning,
     }
 }

@@ -1,0 +1,40 @@
+//! What fails on an agent that reaches no server. Nobody else knows, because it cannot report.
+
+use tribune_outcomes::KnownReport;
+
+use crate::access::{Viewer, visible_reports};
+use crate::finding::{Dependency, Finding};
+use crate::fold::fold;
+use crate::memory::History;
+use crate::report::{Diagnosis, ProblemKind};
+use crate::{PROBLEMS_OF_KIND_MAX, rules};
+
+/// Adds the failures in the agent's `own` report to its diagnosis `no-servers`, as far as `viewer`
+/// may see them. Those that only follow from having no server are left out.
+pub fn with_own_failures(
+    diagnosis: Diagnosis,
+    own: &KnownReport,
+    now_ms: u64,
+    viewer: Viewer<'_>,
+) -> Diagnosis {
+    let mut no_servers = Finding::critical(ProblemKind::NoServers, "");
+    no_servers.breaks.push(Dependency::Leader);
+    let mut findings = vec![no_servers];
+    for report in visible_reports(std::slice::from_ref(own), viewer) {
+        findings.extend(rules::of_cut_off_agent(&report, now_ms));
+    }
+    let mut problems = diagnosis.problems;
+    for finding in fold(findings, &History::default()) {
+        let is_listed = finding.kind == ProblemKind::NoServers
+            || problems.iter().any(|listed| listed.error == finding.error);
+        if !is_listed && problems.len() < PROBLEMS_OF_KIND_MAX {
+            problems.push(finding.into_problem(None));
+        }
+    }
+    Diagnosis::new(
+        &diagnosis.datacenter,
+        problems,
+        Vec::new(),
+        diagnosis.unchecked,
+    )
+}
