@@ -73,7 +73,8 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
 /// up to date.
 pub async fn restore_roster(api: Arc<Api>, local: Local) -> Task {
     let data_dir = api.config.role.data_dir.as_deref();
-    boxed(roster::restore(api.caches.mesh.clone(), local, data_dir).await)
+    let outcomes = api.monitoring.outcomes.clone();
+    boxed(roster::restore(api.caches.mesh.clone(), local, outcomes, data_dir).await)
 }
 
 /// Sets the gossip tag `envoy` while an Envoy proxy is connected to this agent.
@@ -189,8 +190,8 @@ async fn forward_updates(
     token: CurrentToken,
     sender: &mpsc::Sender<Update>,
 ) {
-    // The last error from subscribing to the proxy's configuration. The proxy logs each error that
-    // it is sent, so an error is not sent again if it equals this one.
+    // The error of the last attempt to subscribe, or `None` if that succeeded. The proxy logs each
+    // error that it is sent, so an error is not sent again if it equals this one.
     let mut last_reported_error = None;
     let mut has_subscribed = false;
     let Some(mut sidecar_memory) = SidecarMemory::empty() else {
@@ -205,10 +206,12 @@ async fn forward_updates(
             // After its first subscription, the proxy may be handling traffic.
             is_running: has_subscribed,
             confirms_plans: true,
+            answers_questions: true,
         };
         match updater::of_registered(api.mesh(), id.clone(), request).await {
             Ok(updates) => {
                 has_subscribed = true;
+                last_reported_error = None;
                 forward_subscription(&api, updates, &mut sidecar_memory, sender).await;
             }
             Err(ControlError::UnknownProxy(_)) => return,

@@ -16,13 +16,17 @@ use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use tribune_local_services::Local;
 use tribune_mesh_control_core::AgentFacts;
+use tribune_mesh_model::outcomes::ProxyOutcomes;
+use tribune_reporting::Outcomes;
 use tribune_send_sync::SendSync;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Permissions, Query};
 
 use crate::ControlError;
+use crate::call_outcomes::CallTrackers;
 use crate::entry_waits::EntryWaits;
 use crate::leaves::Leaves;
+use crate::questions::Questions;
 use crate::roster::SharedRoster;
 
 /// How long the agent caches the mesh settings that it has fetched from a server (`ServerStatus`).
@@ -80,6 +84,8 @@ pub struct MeshMemory {
     pub(crate) leaves: Leaves,
     pub(crate) entry_waits: EntryWaits,
     pub roster: SharedRoster,
+    pub questions: Questions,
+    calls: CallTrackers,
     status: Mutex<Option<CachedStatus>>,
 }
 
@@ -287,6 +293,20 @@ impl MeshControl {
 }
 
 impl MeshMemory {
+    /// Records a proxy's report about itself and its calls. The report is ignored unless it names
+    /// the plan of a connected proxy. So are the calls of services that the proxy does not act for.
+    pub fn record(&self, outcomes: &Outcomes, report: ProxyOutcomes) {
+        let ProxyOutcomes {
+            version,
+            fault,
+            mut calls,
+        } = report;
+        self.roster.note_fault(version, fault);
+        let services = self.roster.services_of(version);
+        calls.retain(|calls| services.iter().any(|name| name == calls.own_service()));
+        self.calls.record(outcomes, calls);
+    }
+
     fn lock_status(&self) -> MutexGuard<'_, Option<CachedStatus>> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -7,6 +7,7 @@ use tribune_mesh_control_core::{OverBudget, ReadError, Refusal};
 use tribune_mesh_model::NotAProxy;
 use tribune_mesh_rules::OVER_LIMIT;
 use tribune_mesh_rules::discovery_chain::ChainError;
+use tribune_reporting::Cause;
 use tribune_state::acl::Denial;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -90,10 +91,20 @@ impl From<Refusal> for ControlError {
 
 impl From<ControlError> for ReadError {
     fn from(error: ControlError) -> ReadError {
-        ReadError {
-            is_denial: error.is_denial(),
-            text: error.to_string(),
-        }
+        let cause = match &error {
+            ControlError::Cluster(ClusterError::Denied(denial)) => {
+                return ReadError::denied(denial);
+            }
+            ControlError::Cluster(
+                ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited,
+            )
+            | ControlError::SigningLimit => Cause::Overloaded,
+            ControlError::OverLimit(_) => Cause::InvalidConfiguration,
+            // `NoLeader` proves no cause here, because it also stands for servers that are silent.
+            _ => Cause::Unknown,
+        };
+        let text = error.to_string();
+        ReadError { cause, text }
     }
 }
 

@@ -18,15 +18,16 @@ use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Read};
-use tribune_mesh_control_core::Reading;
 use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
+use tribune_mesh_control_core::{Reading, TokenObstacle};
 use tribune_mesh_model::plan::{Source, SourceKind};
 use tribune_mesh_model::stream::Instances;
+use tribune_state::acl::{Access, Resource};
 use tribune_state::catalog::{CatalogBody, CatalogQuery, Instance, ServiceRead};
 use tribune_state::filter::{Filter, FilterError, INSTANCE};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{Execute, Execution};
-use tribune_state::{Body, Caller, NodeName, Query, query};
+use tribune_state::{Body, Caller, NodeName, Permissions, Query, query};
 
 use crate::control::{REFUSAL_PAUSE, RETRY_PAUSE};
 use crate::topics::Watched;
@@ -54,8 +55,8 @@ struct Found {
     /// The instances of the service that the sidecars or gateways in `endpoints` forward to. `None`
     /// if no endpoint is a proxy.
     behind_proxies: Option<ServiceBehindProxies>,
-    /// True if instances exist, but the token may not read any of them.
-    is_hidden: bool,
+    /// Set if `endpoints` is empty because the token may not read the instances.
+    hidden_by: Option<TokenObstacle>,
     /// The nodes that recently ran an instance and are now missing from the catalog. Their
     /// instances may still be running, so the proxy can use them as a last resort. This is filled
     /// only if the service has no healthy instance left.
@@ -77,7 +78,14 @@ struct Origin {
     control: MeshControl,
     /// The ACL token for reading the instances, which must be valid in their datacenter.
     caller: Caller,
-    is_remote: bool,
+    /// What `caller` may do in another datacenter. `None` in the agent's own datacenter.
+    remote_access: Option<RemoteAccess>,
+}
+
+struct RemoteAccess {
+    permissions: Permissions,
+    /// True if the datacenter does not know the proxy's token, so that the anonymous one is used.
+    is_token_unknown: bool,
 }
 
 /// Reads the instances of the service or prepared query that `source` names.
@@ -99,7 +107,7 @@ pub(crate) async fn read(
         service,
         endpoints,
         behind_proxies,
-        is_hidden,
+        hidden_by,
         departed_nodes,
         change,
     } = found;
@@ -130,13 +138,13 @@ pub(crate) async fn read(
             () = origin.leader_change(has_leader) => {}
             // If the ACL token may not read any of the instances, poll until it may. A blocking
             // query would not wake when the token's permissions change.
-            () = sleep(REFUSAL_PAUSE), if is_hidden => {}
+            () = sleep(REFUSAL_PAUSE), if hidden_by.is_some() => {}
         }
     });
     Ok(Watched::new(
         Reading::Instances {
             instances,
-            is_hidden,
+            hidden_by,
             rank,
             has_leader,
         },
@@ -157,7 +165,7 @@ impl Origin {
             return Ok(Origin {
                 control: control.clone(),
                 caller: caller.clone(),
-                is_remote: false,
+                remote_access: None,
             });
         }
         let federation = control
@@ -180,14 +188,42 @@ impl Origin {
         };
         // A token that is local to this datacenter is unknown in the other one, so fall back to the
         // anonymous token.
-        let if_known =
-            |caller: Caller| async move { remote.permissions(&caller).await.map(|_| caller) };
-        let caller = or_anonymous(caller, if_known).await?;
+        let if_known = |caller: Caller| async move {
+            let permissions = remote.permissions(&caller).await?;
+            Ok((caller, permissions))
+        };
+        let (remote_caller, permissions) = or_anonymous(caller, if_known).await?;
+        let access = RemoteAccess {
+            permissions,
+            is_token_unknown: remote_caller != *caller,
+        };
         Ok(Origin {
             control: remote.clone(),
-            caller,
-            is_remote: true,
+            caller: remote_caller,
+            remote_access: Some(access),
         })
+    }
+
+    fn is_remote(&self) -> bool {
+        self.remote_access.is_some()
+    }
+
+    /// Returns why the token is to blame for an empty list of the instances of `service`, or `None`
+    /// if there really are none. `is_filtered` is true if the servers say that they left some out.
+    fn token_obstacle(&self, service: &str, is_filtered: bool) -> Option<TokenObstacle> {
+        let Some(access) = &self.remote_access else {
+            return is_filtered.then_some(TokenObstacle::LacksPermission);
+        };
+        // The servers do not tell an anonymous caller that they have left rows out.
+        let may_read = access.permissions.allows(Resource::Service.read(service))
+            && access.permissions.allows_any(Resource::Node, Access::Read);
+        if may_read && !is_filtered {
+            None
+        } else if access.is_token_unknown {
+            Some(TokenObstacle::UnknownThere)
+        } else {
+            Some(TokenObstacle::LacksPermission)
+        }
     }
 
     fn has_leader(&self) -> bool {
@@ -197,7 +233,7 @@ impl Origin {
     /// Waits until a remote datacenter loses or regains its leader. For the agent's own datacenter,
     /// this never returns.
     async fn leader_change(&self, had_leader: bool) {
-        if !self.is_remote {
+        if !self.is_remote() {
             return pending().await;
         }
         while self.has_leader() == had_leader {
@@ -223,9 +259,13 @@ impl Origin {
             .map(|text| Filter::new(&text, &INSTANCE));
         let filter = filter.transpose().map_err(ControlError::failed)?;
         let Listing { rows, mut change } = self.ask_catalog(wanted, filter.clone()).await?;
-        let is_hidden = rows.is_empty() && rows.shared().answer().is_filtered;
+        let hidden_by = if rows.is_empty() {
+            self.token_obstacle(&source.name, rows.shared().answer().is_filtered)
+        } else {
+            None
+        };
         let mut departed_nodes = Vec::new();
-        if !is_hidden && rows.iter().all(Instance::is_failing) {
+        if hidden_by.is_none() && rows.iter().all(Instance::is_failing) {
             departed_nodes = self.departed_nodes(earlier_nodes).await;
         }
         let mut behind_proxies = None;
@@ -239,7 +279,7 @@ impl Origin {
             service: source.name.clone(),
             endpoints: rows.to_vec(),
             behind_proxies,
-            is_hidden,
+            hidden_by,
             departed_nodes,
             change,
         })
@@ -261,9 +301,7 @@ impl Origin {
         filter: Option<Filter>,
     ) -> Result<Listing, ControlError> {
         let Origin {
-            control,
-            caller,
-            is_remote,
+            control, caller, ..
         } = self;
         let typed = query::instances(wanted);
         let query = Query::Catalog(CatalogQuery {
@@ -277,7 +315,7 @@ impl Origin {
         if matches!(answer.answer().body, Body::Catalog(CatalogBody::TooCostly)) {
             return Err(ControlError::failed(FilterError::TooCostly));
         }
-        if *is_remote && control.settings.uses_wan_addresses {
+        if self.is_remote() && control.settings.uses_wan_addresses {
             answer = answer.with_wan_addresses();
         }
         let rows = Rows::of(answer, typed.rows)?;
@@ -343,7 +381,7 @@ impl Origin {
             service: execution.service,
             endpoints: execution.instances,
             behind_proxies,
-            is_hidden: false,
+            hidden_by: None,
             departed_nodes: Vec::new(),
             change: boxed(sleep(QUERY_INTERVAL)),
         })

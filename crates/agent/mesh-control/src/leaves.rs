@@ -44,6 +44,8 @@ pub struct CurrentLeaf {
     /// one that was held back until it became valid.
     pub is_new: bool,
     pub trust: Trust,
+    /// Why `leaf` has not been renewed, although that is due.
+    pub renewal_error: Option<ControlError>,
     /// Completes when the leaf certificate or the CA roots may have changed.
     pub change: Task,
 }
@@ -85,6 +87,8 @@ struct Slot {
     /// clock is behind, each fresh certificate seems to start in the future. A later renewal can
     /// then use the stored one, which has become valid in the meantime.
     early: Mutex<EarlyCertificate<Arc<Leaf>>>,
+    /// The error of the last attempt to renew the certificate, or `None` if that succeeded.
+    renewal_error: watch::Sender<Option<ControlError>>,
 }
 
 /// Returns the certificate of a service, and first has a new one signed if that is due.
@@ -123,17 +127,21 @@ pub fn current<'a>(
             old => match sign_and_adopt(control, caller, &cache_key, &slot).await {
                 Ok(leaf) => {
                     schedule_next_renewal(&mut renewal, service, &leaf);
+                    slot.renewal_error.send_replace(None);
                     (leaf, true)
                 }
                 Err(error) => {
-                    let kept = keep_old_leaf(&mut renewal, service, old, error)?;
+                    let kept = keep_old_leaf(&mut renewal, service, old, error.clone())?;
+                    slot.renewal_error.send_replace(Some(error));
                     (kept, false)
                 }
             },
         };
 
         let change = next_change(control, &roots, &renewal, &slot);
+        let renewal_error = slot.renewal_error.borrow().clone();
         Ok(CurrentLeaf {
+            renewal_error,
             trust: leaf.newest_trust(&roots),
             leaf,
             is_new,

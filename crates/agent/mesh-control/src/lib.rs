@@ -6,13 +6,17 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod call_outcomes;
 mod control;
 pub mod direct;
 mod entry_waits;
 mod error;
+pub mod inspection;
 mod instances;
 pub mod leaves;
 pub mod memory;
+mod proxy_outcomes;
+mod questions;
 pub mod roster;
 mod topics;
 pub mod updater;

@@ -4,12 +4,12 @@
 //! The task of each proxy's connection changes the roster under a lock, and wakes one background
 //! task, `run_rounds`. In each *round*, that task drops the proxies that are gone, publishes the
 //! ports and faults (configuration errors) of the others to `Local`, which manages the agent's
-//! services and checks, and saves the roster to a file.
+//! services and checks, records their failures as outcomes, and saves the roster to a file.
 //!
 //! The next round begins when the roster changes, when a proxy is late in acknowledging a
 //! configuration (`await_next_round`), or at the latest after `longest_pause_after`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,13 +23,15 @@ use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Admission, Calendar, ConnectingProxy, ConnectionId, ProxyRecord, Refusal, Roster, RosterChange,
-    UpdaterStatus,
+    Admission, Calendar, ConnectingProxy, ConnectionId, ProxyFailure, ProxyRecord, Refusal, Roster,
+    RosterChange, UpdaterStatus,
 };
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::stream::{NOTE_START, ProxyState};
+use tribune_mesh_model::stream::{NOTE_START, ProxyState, UnreadableInstances};
 use tribune_ordering::CollectOrdered as _;
+use tribune_reporting::{Failure, Outcomes};
 
+use crate::proxy_outcomes::{ProxyTrackers, is_expected_to_run, is_out_of_service};
 use crate::{MeshControl, MeshMemory};
 
 const FILE_NAME: &str = "proxies.json";
@@ -42,6 +44,8 @@ const BATCH_TIME: Duration = Duration::from_millis(200);
 /// How often the list of proxies is checked while a timeout is pending, for example while a
 /// disconnected proxy is expected to reconnect.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
+/// How often the list of proxies is checked while a proxy fails, or has stopped.
+const FAILURE_PAUSE: Duration = Duration::from_secs(2);
 /// How often the list of proxies is checked while nothing changes and no timeout is pending.
 const LONG_PAUSE: Duration = Duration::from_secs(600);
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
@@ -99,6 +103,45 @@ impl SharedRoster {
         if has_changed {
             self.changed.notify_one();
         }
+    }
+
+    /// Records what the proxy that runs the configuration with this version says about itself.
+    /// `None` means that everything works.
+    pub fn note_fault(&self, version: u64, fault: Option<Failure>) {
+        let has_changed = self.lock().note_fault(version, fault);
+        if has_changed {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns the services that the proxy with this version of the configuration acts for.
+    pub(crate) fn services_of(&self, version: u64) -> Vec<String> {
+        self.lock().services_of(version).to_vec()
+    }
+
+    /// Returns why a proxy does not work, or `None` if it does.
+    pub(crate) fn failure(&self, id: &str) -> Option<Failure> {
+        let proxy = self.lock().failures(now_s()).remove(id)?;
+        Some(proxy.failure)
+    }
+
+    /// Returns the instances that a proxy's token may not read, or `None` if the proxy is not
+    /// connected.
+    pub(crate) fn hidden_instances(&self, id: &str) -> Option<Vec<UnreadableInstances>> {
+        self.lock().hidden_instances(id).map(<[_]>::to_vec)
+    }
+
+    /// Returns the failures of the proxies that are meant to be running.
+    fn failures(&self, local: &Local) -> BTreeMap<String, ProxyFailure> {
+        let mut failures = self.lock().failures(now_s());
+        failures.retain(|id, proxy| is_expected_to_run(local, id, proxy));
+        failures
+    }
+
+    /// True if all that is known about a proxy is that it has stopped, which its checks show too.
+    fn has_merely_stopped(&self, local: &Local, id: &str, proxy: &ProxyFailure) -> bool {
+        let was_refused = self.lock().was_refused(id);
+        !proxy.is_connected && !was_refused && is_out_of_service(local, id)
     }
 
     /// Returns what is wrong with a proxy's configuration, or `None` if nothing is.
@@ -212,13 +255,14 @@ impl SharedRoster {
 pub async fn restore(
     memory: Arc<MeshMemory>,
     local: Local,
+    outcomes: Outcomes,
     data_dir: Option<&Path>,
 ) -> impl Future<Output = ()> + use<> {
     let path = data_dir.map(|directory| directory.join(FILE_NAME));
     let saved = path.as_deref().map(load).unwrap_or_default();
     *memory.roster.lock() = Roster::restore(saved.clone(), now_s());
     memory.roster.publish(&local).await;
-    run_rounds(memory, local, path, saved)
+    run_rounds(memory, local, ProxyTrackers::new(outcomes), path, saved)
 }
 
 /// The background task for the agent's list of mesh proxies. It sends the proxies' ports and
@@ -227,6 +271,7 @@ pub async fn restore(
 async fn run_rounds(
     memory: Arc<MeshMemory>,
     local: Local,
+    mut trackers: ProxyTrackers,
     path: Option<PathBuf>,
     mut saved: Vec<ProxyRecord>,
 ) {
@@ -238,6 +283,15 @@ async fn run_rounds(
             .prune(&|id| local.service(id).is_some(), round_at_s);
         let mut longest_pause = shared.longest_pause_after(round_at_s);
         shared.publish(&local).await;
+
+        let mut failures = shared.failures(&local);
+        // Whether a failure counts also depends on the proxy's registration and checks, whose
+        // changes do not start a round.
+        if !failures.is_empty() {
+            longest_pause = longest_pause.min(FAILURE_PAUSE);
+        }
+        failures.retain(|id, proxy| !shared.has_merely_stopped(&local, id, proxy));
+        trackers.replace(failures);
 
         let records = shared.lock().records();
         if records != saved

@@ -225,6 +225,7 @@ async fn certificate(
     let leaves::CurrentLeaf {
         leaf,
         trust,
+        renewal_error,
         change,
         ..
     } = leaves::current(control, caller, service, host_names).await?;
@@ -239,6 +240,7 @@ async fn certificate(
         Reading::Certificate {
             certificate,
             end_s: leaf.end_s(),
+            renewal_error: renewal_error.map(Into::into),
         },
         change,
     ))

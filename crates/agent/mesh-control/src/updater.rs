@@ -24,8 +24,8 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::ClusterError;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    ConnectingProxy, Effect, Input, ProxyUpdater, Subject, Subscription, SubscriptionId,
-    UPDATER_BYTES_MIN, UpdaterStatus,
+    ConnectingProxy, DESCRIBED_ID_START, Effect, Input, ProxyUpdater, Subject, Subscription,
+    SubscriptionId, UPDATER_BYTES_MIN, UpdaterStatus,
 };
 use tribune_mesh_model::stream::{REVOKED_WARNING, Update};
 use tribune_mesh_model::{NotAProxy, ProxyKind, Registration};
@@ -40,10 +40,6 @@ use crate::{ControlError, MeshControl, topics};
 /// How many updates may be queued for a slow proxy. When the queue is full, the tasks that read
 /// data and compute updates for that proxy wait.
 const UPDATES_MAX: usize = 4;
-/// The first character of the id that the agent makes up for a proxy that is configured by its
-/// command line instead of a service registration. It keeps these ids apart from those of
-/// registered proxies.
-const DESCRIBED_ID_START: char = '\0';
 
 /// How often the agent checks whether the ACL token that it assigns to a proxy has been replaced.
 const TOKEN_CHECK_INTERVAL: Duration = RETRY_PAUSE;
@@ -112,6 +108,8 @@ pub struct ProxyRequest {
     pub is_running: bool,
     /// True if the proxy will acknowledge each configuration that it has applied.
     pub confirms_plans: bool,
+    /// True if the proxy understands `Update::Question`.
+    pub answers_questions: bool,
 }
 
 /// Starts the stream of configuration updates for a proxy that is or was registered at this agent.
@@ -205,6 +203,7 @@ async fn admit(
         next_caller: assigned_token,
         is_running,
         confirms_plans,
+        answers_questions,
     } = request;
     // True if the token has `service:write` for the proxy's service. A running proxy may reconnect
     // after it was deregistered, and `registration` is then `None`. In that case
@@ -224,7 +223,7 @@ async fn admit(
     };
     let token = caller.digest();
     let applicant = ConnectingProxy {
-        id,
+        id: id.clone(),
         registration,
         permissions,
         token,
@@ -234,6 +233,10 @@ async fn admit(
     let (admission, connection) = ConnectionGuard::admit(&control, applicant).await?;
     let subject = Subject::Proxy(admission.registration.into());
     let (driver, updates) = Driver::new(control, caller, subject, admission.status)?;
+    if answers_questions {
+        let questions = &driver.control.memory.questions;
+        questions.add_proxy(&id, &driver.updates);
+    }
     Ok((
         Driver {
             connection: Some(connection),

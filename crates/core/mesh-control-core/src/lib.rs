@@ -32,7 +32,12 @@ pub use self::calendar::Calendar;
 pub use self::planner::AgentFacts;
 pub use self::record::ProxyRecord;
 pub use self::renewal::Renewal;
-pub use self::roster::{Admission, ConnectingProxy, ConnectionId, Refusal, Roster, RosterChange};
+pub use self::roster::{
+    Admission, ConnectingProxy, ConnectionId, DESCRIBED_ID_START, ProxyFailure, Refusal, Roster,
+    RosterChange,
+};
 pub use self::service_health::FailoverRank;
-pub use self::subscriptions::{ReadError, Reader, Reading, Subscription, SubscriptionId, Topic};
+pub use self::subscriptions::{
+    ReadError, Reader, Reading, Subscription, SubscriptionId, TokenObstacle, Topic,
+};
 pub use self::updater::{Effect, Input, ProxyUpdater, Subject, UPDATER_BYTES_MIN, UpdaterStatus};

@@ -11,16 +11,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState};
+use tribune_mesh_model::outcomes::{Cause, Failure};
+use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState, UnreadableInstances};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_sorted::SortedMap;
 use tribune_state::Permissions;
 use tribune_state::acl::{Denial, Resource};
 
-use crate::UpdaterStatus;
 use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
 use crate::record::{ProxyRecord, UsedToken};
+use crate::{ReadError, UpdaterStatus};
+
+/// The first character of the id that the agent makes up for a proxy that is configured by its
+/// command line instead of a service registration. It keeps these ids apart from those of
+/// registered proxies.
+pub const DESCRIBED_ID_START: char = '\0';
 
 /// The maximum number of proxies that an agent remembers, which is more than one machine runs.
 /// Beyond it, the proxies that have been disconnected longest are forgotten.
@@ -47,8 +53,8 @@ const ABSENCE_S_MAX: u64 = 600;
 pub struct Roster {
     /// The known proxies, by id.
     members: SortedMap<String, Member>,
-    /// The registered proxies whose tokens were refused, each with the time of the last refusal.
-    refused_at_s: BTreeMap<String, u64>,
+    /// The last refusal of each registered proxy whose token was refused.
+    refusals: BTreeMap<String, RefusedToken>,
     /// The number in the newest `ConnectionId`.
     last_connection: u64,
     /// Converts times on the monotonic clock to dates.
@@ -57,6 +63,22 @@ pub struct Roster {
     /// deadline for that acknowledgment. It must be updated whenever one of those connections
     /// changes.
     pub(crate) index: ConnectionIndex,
+}
+
+#[derive(Debug)]
+struct RefusedToken {
+    at_s: u64,
+    service: String,
+    error: ReadError,
+}
+
+/// Why a proxy does not work as it should.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProxyFailure {
+    /// The service that the proxy serves.
+    pub service: String,
+    pub is_connected: bool,
+    pub failure: Failure,
 }
 
 /// One proxy that the agent knows.
@@ -103,6 +125,9 @@ struct Connection {
     /// The error that the proxy reported with its last acknowledgment, if it could not apply part
     /// of its configuration.
     apply_error: Option<String>,
+    /// The fault that the proxy has last reported about itself. Unlike `apply_error`, it has a
+    /// cause, but older proxies do not send it.
+    reported_fault: Option<Failure>,
     /// The time of the proxy's last heartbeat. Some proxies send no heartbeats: Envoy, older
     /// versions of Tribune's proxy, and sidecars that run inside the agent's own process.
     alive_at_s: Option<u64>,
@@ -240,15 +265,20 @@ impl Roster {
         let permitted = permissions.and_then(|permissions| {
             permissions.require(Resource::Service.write(&registration.service))
         });
-        let is_revoked = match permitted {
-            Ok(()) => false,
-            Err(_) if has_used_token_before => true,
+        let revocation = match permitted {
+            Ok(()) => None,
+            Err(denial) if has_used_token_before => Some(ReadError::denied(&denial).cause),
             Err(denial) => {
-                self.note_refusal(id, now_s);
+                let refusal = RefusedToken {
+                    at_s: now_s,
+                    service: registration.service,
+                    error: ReadError::denied(&denial),
+                };
+                self.note_refusal(id, refusal);
                 return Err(Refusal::Denied(denial));
             }
         };
-        self.refused_at_s.remove(&id);
+        self.refusals.remove(&id);
 
         let status = UpdaterStatus {
             // Each connection numbers the configurations that it sends from a random start, so that
@@ -256,11 +286,11 @@ impl Roster {
             // count up without overflowing.
             version: random / 2,
             is_deregistered,
-            is_revoked,
-            problem: None,
-            forbidden: Vec::new(),
+            is_revoked: revocation.is_some(),
+            revocation_cause: revocation.unwrap_or_default(),
             certificate_end_s,
             services,
+            ..UpdaterStatus::default()
         };
         let connection = Connection {
             token,
@@ -268,6 +298,7 @@ impl Roster {
             status: status.clone(),
             unconfirmed_since_s: None,
             apply_error: None,
+            reported_fault: None,
             alive_at_s: None,
             confirmed_version: None,
         };
@@ -306,7 +337,7 @@ impl Roster {
 
     /// Remembers that a client which claimed to be the proxy `id` was refused because of its ACL
     /// token.
-    fn note_refusal(&mut self, id: String, now_s: u64) {
+    fn note_refusal(&mut self, id: String, refusal: RefusedToken) {
         // If the proxy is disconnected, the refused token may be the reason, so keep it as a hint
         // for the operator. If the proxy is connected, the attempt probably came from somebody
         // else, and must not make the proxy look faulty.
@@ -314,8 +345,8 @@ impl Roster {
             .members
             .get(&id)
             .is_none_or(|member| member.connections.is_empty());
-        if is_disconnected && self.refused_at_s.len() < MEMBERS_MAX {
-            self.refused_at_s.insert(id, now_s);
+        if is_disconnected && self.refusals.len() < MEMBERS_MAX {
+            self.refusals.insert(id, refusal);
         }
     }
 
@@ -378,10 +409,7 @@ impl Roster {
     /// `fault` describes any part that it could not apply. Returns true if this changes the result
     /// of `faults`.
     pub fn confirm(&mut self, version: u64, fault: Option<&str>, now_s: u64) -> bool {
-        let fault: Option<String> = fault.map(|fault| {
-            let visible = fault.chars().filter(|character| !character.is_control());
-            visible.take(FAULT_CHARS_MAX).collect()
-        });
+        let fault = fault.map(printable);
         let mut has_changed = false;
         for (id, proxy) in self.index.with_version(version) {
             let Some(connection) = find_connection(&mut self.members, &proxy, id) else {
@@ -402,6 +430,32 @@ impl Roster {
             self.index.insert(connection.index_keys(id), &proxy);
         }
         has_changed
+    }
+
+    /// Records what the proxy that runs the configuration with this version says about itself.
+    /// `None` means that everything works. Returns true if that differs from its last report.
+    pub fn note_fault(&mut self, version: u64, fault: Option<Failure>) -> bool {
+        let Some((id, proxy)) = self.index.with_version(version).into_iter().next() else {
+            return false;
+        };
+        let Some(connection) = find_connection(&mut self.members, &proxy, id) else {
+            return false;
+        };
+        let fault = fault.map(|fault| Failure::new(fault.cause, &printable(&fault.error)));
+        let has_changed = connection.reported_fault != fault;
+        connection.reported_fault = fault;
+        has_changed
+    }
+
+    /// Returns the services that the proxy with this version of the configuration acts for. The
+    /// list is empty if no connected proxy has this version.
+    pub fn services_of(&self, version: u64) -> &[String] {
+        let connection = self
+            .index
+            .with_version(version)
+            .into_iter()
+            .find_map(|(id, proxy)| self.members.get(&proxy)?.connections.get(&id));
+        connection.map_or(&[], |connection| &connection.status.services)
     }
 
     /// Returns the first deadline after `after_s` by which a proxy must acknowledge a configuration
@@ -462,8 +516,8 @@ impl Roster {
     ///   it remembers a proxy's ACL tokens until the certificates obtained with them have expired.
     /// - It is deregistered, and has been away for `ABSENCE_S_MAX`.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
-        self.refused_at_s
-            .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
+        self.refusals
+            .retain(|id, refusal| is_registered(id) && now_s < refusal.at_s + REFUSAL_S_MAX);
         self.members.retain(|id, member| {
             member.forget_expired_tokens(now_s, self.calendar);
             if member.is_expected(now_s) {
@@ -532,13 +586,52 @@ impl Roster {
             .map(|(id, member)| (id, member.state(now_s, self.calendar)));
         let faults = states.filter(|(_, state)| *state != ProxyState::default());
         let mut faults = faults.map(|(id, state)| (id.clone(), state)).collect_map();
-        for id in self.refused_at_s.keys() {
+        for id in self.refusals.keys() {
             let outdated = &mut faults.entry(id.clone()).or_default().outdated;
             let reason =
                 outdated.get_or_insert_with(|| "it is not connected to its agent".to_owned());
             reason.push_str(", and the agent has refused a request in its name: check its token");
         }
         faults
+    }
+
+    /// Returns why each proxy that has a problem does not work, by proxy id. This is the typed form
+    /// of [`Roster::faults`], and also covers certificates and the instances of upstreams.
+    pub fn failures(&self, now_s: u64) -> BTreeMap<String, ProxyFailure> {
+        let mut failures = BTreeMap::new();
+        for (id, member) in self.members.iter() {
+            if let Some(failure) = member.failure(now_s, self.calendar) {
+                let failure = ProxyFailure {
+                    service: member.record.registration.service.clone(),
+                    is_connected: !member.connections.is_empty(),
+                    failure,
+                };
+                failures.insert(id.clone(), failure);
+            }
+        }
+        // A refused token explains why a proxy is not connected, so it replaces that failure.
+        for (id, RefusedToken { service, error, .. }) in &self.refusals {
+            let text = format!("the agent has refused the proxy's token: {}", error.text);
+            let failure = ProxyFailure {
+                service: service.clone(),
+                is_connected: false,
+                failure: Failure::new(error.cause.clone(), &text),
+            };
+            failures.insert(id.clone(), failure);
+        }
+        failures
+    }
+
+    /// True if the agent has refused the proxy's token in the last minute.
+    pub fn was_refused(&self, proxy: &str) -> bool {
+        self.refusals.contains_key(proxy)
+    }
+
+    /// Returns the instances that the proxy's token may not read, or `None` if the proxy is not
+    /// connected.
+    pub fn hidden_instances(&self, proxy: &str) -> Option<&[UnreadableInstances]> {
+        let newest = self.members.get(proxy)?.connections.values().last()?;
+        Some(&newest.status.hidden)
     }
 
     /// Returns false while the agent waits for a proxy to reconnect, or has recently refused a
@@ -548,7 +641,7 @@ impl Roster {
     /// The deadlines for acknowledgments and heartbeats are not covered. The caller gets those from
     /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
     pub fn is_settled(&self, now_s: u64) -> bool {
-        self.refused_at_s.is_empty()
+        self.refusals.is_empty()
             && self
                 .members
                 .values()
@@ -605,13 +698,36 @@ impl Member {
         !self.connections.is_empty() || now_s < self.expected_until_s
     }
 
-    fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
+    /// Says since when the proxy has been disconnected, unless it is connected or may be
+    /// restarting.
+    fn absence(&self, now_s: u64, calendar: Calendar) -> Option<String> {
         // Give a disconnected proxy `RETURN_S_MAX` seconds to reconnect before reporting it as
         // outdated, unless it already lacked the latest configuration when it disconnected.
         let is_grace_over = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
-        if self.connections.is_empty() && is_grace_over {
-            let since = calendar.timestamp(self.disconnected_at_s);
-            let reason = format!("it has not been connected to its agent since {since}");
+        if !self.connections.is_empty() || !is_grace_over {
+            return None;
+        }
+        let since = calendar.timestamp(self.disconnected_at_s);
+        Some(format!("has not been connected to its agent since {since}"))
+    }
+
+    fn failure(&self, now_s: u64, calendar: Calendar) -> Option<Failure> {
+        if let Some(absence) = self.absence(now_s, calendar) {
+            let text = format!("the proxy {absence}");
+            return Some(Failure::new(Cause::ConnectionLost, &text));
+        }
+        // During a graceful restart, the new process waits for the ports of the old one. So a proxy
+        // works as long as one of its processes does. If none does, the oldest has the reason.
+        let connections = self.connections.values();
+        let failures: Option<Vec<Failure>> = connections
+            .map(|connection| connection.failure(now_s, calendar))
+            .collect();
+        failures?.into_iter().next()
+    }
+
+    fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
+        if let Some(absence) = self.absence(now_s, calendar) {
+            let reason = format!("it {absence}");
             return ProxyState {
                 outdated: Some(reason),
                 ..ProxyState::default()
@@ -665,24 +781,40 @@ impl Connection {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }
 
+    /// Returns the most urgent reason why the proxy does not work. What makes calls fail now comes
+    /// before what only keeps the proxy from being updated.
+    fn failure(&self, now_s: u64, calendar: Calendar) -> Option<Failure> {
+        if let Some(since_s) = self.silent_since_s(now_s) {
+            let since = calendar.timestamp(since_s);
+            let text = format!("the proxy has given no sign of life since {since}");
+            return Some(Failure::new(Cause::ProcessHangs, &text));
+        }
+        if self.reported_fault.is_some() {
+            return self.reported_fault.clone();
+        }
+        if let Some(error) = &self.apply_error {
+            return Some(Failure::new(Cause::Unknown, error));
+        }
+        if let Some(failure) = self.status.failure() {
+            return Some(failure);
+        }
+        if !self.is_confirmation_overdue(now_s) {
+            return None;
+        }
+        let since = calendar.timestamp(self.unconfirmed_since_s?);
+        let text = format!("the proxy has not accepted its configuration of {since}");
+        Some(Failure::new(Cause::Unknown, &text))
+    }
+
     /// Returns a sentence for the operator that explains why the proxy might be running an outdated
-    /// configuration. If several of these reasons apply, only the first is given:
+    /// configuration. If several of these reasons apply, only the first is given. The first two may
+    /// make calls fail, so the others must not hide them.
     ///
-    /// 1. The agent cannot compute the configuration.
-    /// 2. The proxy has stopped sending heartbeats.
-    /// 3. The proxy could not apply part of the configuration.
+    /// 1. The proxy has stopped sending heartbeats.
+    /// 2. The proxy could not apply part of the configuration.
+    /// 3. The agent cannot compute the configuration.
     /// 4. The proxy has not acknowledged the configuration in time.
     fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        if let Some(problem) = &self.status.problem {
-            let whose = if self.status.is_revoked {
-                " with its own token"
-            } else {
-                ""
-            };
-            return Some(format!(
-                "its agent cannot read the current one{whose}: {problem}"
-            ));
-        }
         if let Some(since_s) = self.silent_since_s(now_s) {
             let since = calendar.timestamp(since_s);
             return Some(format!(
@@ -691,6 +823,16 @@ impl Connection {
         }
         if let Some(fault) = &self.apply_error {
             return Some(format!("it cannot use a part of the current one: {fault}"));
+        }
+        if let Some(Failure { error, .. }) = &self.status.problem {
+            let whose = if self.status.is_revoked {
+                " with its own token"
+            } else {
+                ""
+            };
+            return Some(format!(
+                "its agent cannot read the current one{whose}: {error}"
+            ));
         }
         if !self.is_confirmation_overdue(now_s) {
             return None;
@@ -701,6 +843,12 @@ impl Connection {
             calendar.timestamp(since_s)
         ))
     }
+}
+
+/// Makes the text of a proxy's report safe to show, and limits its length.
+fn printable(text: &str) -> String {
+    let visible = text.chars().filter(|character| !character.is_control());
+    visible.take(FAULT_CHARS_MAX).collect()
 }
 
 fn find_connection<'a>(

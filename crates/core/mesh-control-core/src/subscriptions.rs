@@ -9,11 +9,13 @@
 use std::sync::Arc;
 
 use tribune_mesh_model::codec::Field as _;
-use tribune_mesh_model::plan::Source;
-use tribune_mesh_model::stream::{Certificate, Instances};
+use tribune_mesh_model::outcomes::{Cause, Failure, TokenUse};
+use tribune_mesh_model::plan::{Source, SourceKind};
+use tribune_mesh_model::stream::{Certificate, Instances, UnreadableInstances};
 use tribune_mesh_model::{EntryRow, ProxyKind};
 use tribune_sorted::SortedMap;
 use tribune_state::Permissions;
+use tribune_state::acl::Denial;
 use tribune_state::config_entry::EntryQuery;
 
 use crate::{Effect, FailoverRank};
@@ -71,11 +73,13 @@ pub enum Reading {
         certificate: Certificate,
         /// When the certificate expires, in seconds since 1970.
         end_s: u64,
+        /// Why the certificate has not been renewed, although that is due.
+        renewal_error: Option<ReadError>,
     },
     Instances {
         instances: Instances,
-        /// True if instances exist, but the token may not read any of them.
-        is_hidden: bool,
+        /// Set if the list is empty because the token may not read the instances.
+        hidden_by: Option<TokenObstacle>,
         /// How far back these instances belong in the proxy's failover order, given their health.
         rank: FailoverRank,
         /// False if the instances' datacenter has no leader. Its catalog then cannot record that an
@@ -85,11 +89,40 @@ pub enum Reading {
     },
 }
 
+/// Why a token cannot read the instances of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenObstacle {
+    LacksPermission,
+    /// The instances are in another datacenter, which does not know the token.
+    UnknownThere,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadError {
-    /// True if the read failed because its token was denied.
-    pub is_denial: bool,
+    /// A denial names the proxy's token, even if the read used the agent's.
+    pub cause: Cause,
     pub text: String,
+}
+
+impl ReadError {
+    pub fn denied(denial: &Denial) -> ReadError {
+        let token = TokenUse::Proxy;
+        let cause = if denial.is_unknown_token() {
+            Cause::TokenNotFound { token }
+        } else {
+            Cause::PermissionDenied { token }
+        };
+        let text = denial.to_string();
+        ReadError { cause, text }
+    }
+
+    /// True if the read failed because its token was denied.
+    pub fn is_denial(&self) -> bool {
+        matches!(
+            self.cause,
+            Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }
+        )
+    }
 }
 
 /// Identifies a subscription. If a subscription is stopped and started again, it gets a new id, so
@@ -186,16 +219,105 @@ impl Subscriptions {
             // denied. Do not return that denial as an error, because the revocation is reported
             // separately.
             let is_revocation =
-                error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
+                error.is_denial() && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
                 return Some(error);
             }
         }
         None
     }
+
+    /// Returns why one of the proxy's certificates cannot be obtained or renewed.
+    pub fn certificate_failure(&self) -> Option<Failure> {
+        self.slots.iter().find_map(|(subscription, slot)| {
+            let Topic::Certificate { service, .. } = &subscription.topic else {
+                return None;
+            };
+            let error = slot.error.as_ref().or(slot.renewal_error())?;
+            let verb = if slot.reading.is_some() {
+                "renew"
+            } else {
+                "get"
+            };
+            let text = format!(
+                "the agent cannot {verb} the certificate of {service:?}: {}",
+                error.text
+            );
+            Some(Failure::new(error.cause.clone(), &text))
+        })
+    }
+
+    /// Returns the instances that the proxy's token may not read.
+    pub fn hidden_instances(&self) -> Vec<UnreadableInstances> {
+        let readings = self.slots.values().filter_map(|slot| slot.reading.as_ref());
+        let hidden = readings.filter_map(|reading| match reading {
+            Reading::Instances {
+                instances,
+                hidden_by: Some(obstacle),
+                ..
+            } => Some(obstacle.hides(&instances.source)),
+            _ => None,
+        });
+        hidden.collect()
+    }
+}
+
+impl TokenObstacle {
+    /// Explains that the token cannot read the instances of `source`, and which token it takes.
+    pub(crate) fn hides(self, source: &Source) -> UnreadableInstances {
+        let Source {
+            name, datacenter, ..
+        } = source;
+        let token = TokenUse::Proxy;
+        let failure = match self {
+            TokenObstacle::LacksPermission => Failure::new(
+                Cause::PermissionDenied { token },
+                &format!(
+                    "the token may not read {name:?}, its sidecars, or their nodes in \
+                     {datacenter}: give the proxy's token service:read and node:read for them"
+                ),
+            ),
+            TokenObstacle::UnknownThere => Failure::new(
+                Cause::TokenNotFound { token },
+                &format!(
+                    "the proxy cannot read the instances of {name:?} in {datacenter}, because its \
+                     token is not known there: an upstream in another datacenter needs a global \
+                     token, not a local one"
+                ),
+            ),
+        };
+        UnreadableInstances {
+            source: source.clone(),
+            failure,
+        }
+    }
+}
+
+/// Explains that the instances of `source` cannot be read because of `error`.
+pub(crate) fn unreadable(source: &Source, error: &ReadError) -> UnreadableInstances {
+    // The name of a prepared query may be its id, with which anybody can run it.
+    let subject = match source.kind {
+        SourceKind::PreparedQuery => "a prepared query".to_owned(),
+        _ => format!("{:?}", source.name),
+    };
+    let text = format!(
+        "the proxy's agent cannot read the instances of {subject} in {}: {}",
+        source.datacenter, error.text
+    );
+    UnreadableInstances {
+        source: source.clone(),
+        failure: Failure::new(error.cause.clone(), &text),
+    }
 }
 
 impl Slot {
+    fn renewal_error(&self) -> Option<&ReadError> {
+        match &self.reading {
+            Some(Reading::Certificate { renewal_error, .. }) => renewal_error.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Replaces the subscription's result, and estimates its memory use.
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {

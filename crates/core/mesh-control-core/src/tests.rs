@@ -4,7 +4,8 @@
 use serde_json::json;
 use tribune_api::service::NodeService;
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::stream::Update;
+use tribune_mesh_model::outcomes::{Cause, Failure, TokenUse};
+use tribune_mesh_model::stream::{Update, fails_calls};
 use tribune_state::Permissions;
 use tribune_state::acl::Denial;
 
@@ -383,4 +384,70 @@ fn a_proxy_without_a_plan_is_told_of_each_deregistration_once() {
             .any(|effect| matches!(effect, Effect::Send(Update::Unregistered)));
         assert_eq!(is_told, expected);
     }
+}
+
+fn cause_of_failure(roster: &Roster, now_s: u64) -> Option<Cause> {
+    Some(roster.failures(now_s).remove("proxy")?.failure.cause)
+}
+
+#[test]
+fn a_hang_is_not_hidden_by_a_problem_of_the_agent() {
+    let (mut roster, connection, status) = with_proxy();
+    roster.confirm(status.version, None, 0);
+    roster.note_alive(status.version, 0);
+    let status = UpdaterStatus {
+        problem: Some(Failure::new(Cause::Overloaded, &"too many requests")),
+        ..status
+    };
+    roster.update(connection, &sidecar_of("db"), &status, 1);
+    assert_eq!(cause_of_failure(&roster, 1), Some(Cause::Overloaded));
+
+    assert_eq!(cause_of_failure(&roster, 60), Some(Cause::ProcessHangs));
+    let note = roster.faults(60).remove("proxy").unwrap().to_string();
+    assert!(fails_calls(&note), "{note}");
+}
+
+#[test]
+fn a_new_process_that_waits_for_the_port_of_the_old_one_is_no_failure() {
+    let (mut roster, old, status) = with_proxy();
+    roster.confirm(status.version, None, 0);
+    let new = roster.admit(applicant(), 1, 1000).unwrap();
+    let fault = Failure::new(Cause::PortInUse, &"cannot listen");
+    assert!(roster.note_fault(new.status.version, Some(fault)));
+    assert_eq!(cause_of_failure(&roster, 30), None);
+
+    roster.disconnect("proxy", old, 30);
+    assert_eq!(cause_of_failure(&roster, 30), Some(Cause::PortInUse));
+    assert!(roster.note_fault(new.status.version, None));
+    assert_eq!(cause_of_failure(&roster, 31), None);
+}
+
+#[test]
+fn a_deleted_token_is_named_whether_the_proxy_is_running_or_starting() {
+    let token = TokenUse::Proxy;
+    for is_running in [true, false] {
+        let (mut roster, connection, _) = with_proxy();
+        roster.disconnect("proxy", connection, 0);
+        let deleted = ConnectingProxy {
+            permissions: Err(Denial::UnknownToken),
+            is_running,
+            ..applicant()
+        };
+        assert_eq!(roster.admit(deleted, 1, 0).is_ok(), is_running);
+        let expected = Cause::TokenNotFound { token };
+        assert_eq!(cause_of_failure(&roster, 1), Some(expected));
+    }
+}
+
+#[test]
+fn only_the_version_of_a_connected_proxy_may_report_for_its_services() {
+    let (mut roster, connection, status) = with_proxy();
+    let status = UpdaterStatus {
+        services: vec!["db".to_owned()],
+        ..status
+    };
+    roster.update(connection, &sidecar_of("db"), &status, 0);
+    assert_eq!(roster.services_of(status.version), ["db"]);
+    assert!(roster.services_of(status.version + 1).is_empty());
+    assert!(!roster.note_fault(status.version + 1, Some(Failure::default())));
 }

@@ -9,8 +9,9 @@
 //! - Its token is *revoked*. The agent then reads the intentions with its own token.
 //! - There is a *shortage* of memory. The proxy then gets only intentions and certificates.
 
+use tribune_mesh_model::outcomes::{Cause, Failure, TokenUse};
 use tribune_mesh_model::plan::{Plan, Source, SourceKind};
-use tribune_mesh_model::stream::Update;
+use tribune_mesh_model::stream::{REVOKED_WARNING, UnreadableInstances, Update};
 use tribune_mesh_model::{ProxyKind, Registration, size};
 use tribune_state::Permissions;
 use tribune_state::acl::Resource;
@@ -20,7 +21,7 @@ use crate::budget::{OverBudget, Reservation};
 use crate::failover::FailoverOrder;
 use crate::planner::{AgentFacts, Planned, Planner};
 use crate::subscriptions::{
-    ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
+    ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic, unreadable,
 };
 
 /// The fixed memory cost of keeping one proxy up to date, which covers a task and its queues.
@@ -108,8 +109,14 @@ pub struct UpdaterStatus {
     /// was deleted or lacks `service:write` on the proxy's service. The proxy then gets no new
     /// routes, instances or certificates.
     pub is_revoked: bool,
+    /// Why the token is not accepted, while `is_revoked` is true.
+    pub revocation_cause: Cause,
     /// Why the agent cannot compute an up-to-date plan for the proxy.
-    pub problem: Option<String>,
+    pub problem: Option<Failure>,
+    /// Why one of the proxy's certificates cannot be obtained or renewed.
+    pub certificate_failure: Option<Failure>,
+    /// The instances that the proxy calls, but that its token may not read.
+    pub hidden: Vec<UnreadableInstances>,
     /// The latest expiry time among the certificates that the proxy has received, or 0 if it has
     /// received none. The proxy can accept connections until then, so the agent must keep sending
     /// it intentions even if its ACL token is revoked.
@@ -120,6 +127,28 @@ pub struct UpdaterStatus {
     pub services: Vec<String>,
     /// The services that the proxy is configured to use, but for which its token lacks permission.
     pub forbidden: Vec<String>,
+}
+
+impl UpdaterStatus {
+    /// Returns the most basic reason why the agent cannot give the proxy everything that it needs.
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        if self.is_revoked {
+            let text = format!("the proxy needs a new token: {REVOKED_WARNING}");
+            return Some(Failure::new(self.revocation_cause.clone(), &text));
+        }
+        if let Some(Failure { cause, error }) = &self.problem {
+            let text = format!("the agent cannot read the proxy's configuration: {error}");
+            return Some(Failure::new(cause.clone(), &text));
+        }
+        if !self.forbidden.is_empty() {
+            let token = TokenUse::Proxy;
+            let services = self.forbidden.join(", ");
+            let text = format!("the proxy's token lacks the permission for {services}");
+            return Some(Failure::new(Cause::PermissionDenied { token }, &text));
+        }
+        let hidden = self.hidden.first().map(|hidden| &hidden.failure);
+        self.certificate_failure.as_ref().or(hidden).cloned()
+    }
 }
 
 #[derive(Debug)]
@@ -153,7 +182,7 @@ pub enum Effect {
 enum Authorization {
     Unknown,
     Permitted(Permissions),
-    Revoked,
+    Revoked(Cause),
 }
 
 impl Subject {
@@ -356,6 +385,8 @@ impl ProxyUpdater {
             self.plan_again(&mut updates);
             effects = self.subscriptions.sweep();
         }
+        self.status.certificate_failure = self.subscriptions.certificate_failure();
+        self.status.hidden = self.subscriptions.hidden_instances();
         if self.has_ended() {
             return vec![Effect::End];
         }
@@ -397,7 +428,7 @@ impl ProxyUpdater {
                 self.failover
                     .note_reading(source, *rank, is_confirmed, now_s)
             }
-            Err(error) if !is_local && !error.is_denial => {
+            Err(error) if !is_local && !error.is_denial() => {
                 self.failover.note_failure(source, now_s)
             }
             _ => false,
@@ -427,22 +458,23 @@ impl ProxyUpdater {
         }
         slot.store(reading.clone());
         match reading {
-            Reading::Certificate { certificate, end_s } => {
+            Reading::Certificate {
+                certificate, end_s, ..
+            } => {
                 self.status.certificate_end_s = self.status.certificate_end_s.max(end_s);
                 updates.push(Update::Certificate(certificate));
             }
             Reading::Instances {
                 instances,
-                is_hidden,
+                hidden_by,
                 ..
             } => {
-                if is_hidden {
-                    let name = &instances.source.name;
-                    let problem =
-                        format!("the token may not read {name:?}, its sidecars, or their nodes");
-                    updates.push(Update::Problem(problem));
-                }
+                let hidden = hidden_by.map(|obstacle| obstacle.hides(&instances.source));
                 updates.push(Update::Instances(instances));
+                if let Some(hidden) = hidden {
+                    updates.push(Update::Problem(hidden.failure.error.clone()));
+                    updates.push(Update::Unreadable(hidden.into()));
+                }
             }
             // Only certificates and instances go straight to the proxy. Any other data is used to
             // compute the proxy's configuration, so return true to have that computed again.
@@ -476,11 +508,11 @@ impl ProxyUpdater {
         // unavailable. It then fails over at once, instead of waiting for a list of instances.
         let is_first_result = slot.reading.is_none() && slot.error.is_none();
         if is_first_result && let Topic::Instances(source) = topic {
-            updates.push(Update::Unavailable(source.clone()));
+            updates.push(Update::Unreadable(unreadable(source, &error).into()));
         }
         // Forget the permissions of a token that is now denied. `authorization` would otherwise go
         // on trusting them.
-        if error.is_denial && *topic == Topic::Permissions {
+        if error.is_denial() && *topic == Topic::Permissions {
             slot.reading = None;
         }
         slot.error = Some(error);
@@ -493,10 +525,14 @@ impl ProxyUpdater {
             Authorization::Unknown => {}
             Authorization::Permitted(permissions) => {
                 self.status.is_revoked = false;
+                self.status.revocation_cause = Cause::Unknown;
                 self.has_announced_revocation = false;
                 self.plan_as_proxy(&permissions);
             }
-            Authorization::Revoked => self.status.is_revoked = true,
+            Authorization::Revoked(cause) => {
+                self.status.is_revoked = true;
+                self.status.revocation_cause = cause;
+            }
         }
         let forbidden_to_agent = if self.status.is_revoked {
             self.plan_as_agent(updates).unwrap_or_default()
@@ -510,7 +546,7 @@ impl ProxyUpdater {
 
         let problem = self.current_problem(&forbidden_to_agent);
         if problem != self.status.problem
-            && let Some(reason) = &problem
+            && let Some(Failure { error: reason, .. }) = &problem
         {
             updates.push(Update::Problem(format!(
                 "cannot get the configuration: {reason}"
@@ -521,34 +557,39 @@ impl ProxyUpdater {
 
     /// Returns the reason why the proxy's plan may be out of date. `forbidden_to_agent`
     /// lists the services whose intentions the agent's own token may not read.
-    fn current_problem(&self, forbidden_to_agent: &[String]) -> Option<String> {
+    fn current_problem(&self, forbidden_to_agent: &[String]) -> Option<Failure> {
         if let Some(error) = self.subscriptions.plan_error() {
-            return Some(error.text.clone());
+            return Some(Failure::new(error.cause.clone(), &error.text));
         }
         if let Some(name) = forbidden_to_agent.first() {
-            return Some(format!("it lacks service:read on {name:?}"));
+            let token = TokenUse::Agent;
+            let text = format!("it lacks service:read on {name:?}");
+            return Some(Failure::new(Cause::PermissionDenied { token }, &text));
         }
         let Shortage { error, .. } = self.shortage.as_ref()?;
-        Some(format!("it gets only intentions, because {error}"))
+        let text = format!("it gets only intentions, because {error}");
+        Some(Failure::new(Cause::Unknown, &text))
     }
 
     fn authorization(&mut self) -> Authorization {
         if self.is_token_withdrawn {
-            return Authorization::Revoked;
+            // The token that has replaced it was refused, or could not be checked.
+            return Authorization::Revoked(Cause::Unknown);
         }
         let slot = self.subscriptions.want(Reader::Proxy, Topic::Permissions);
         let may_run = |permissions: &Permissions| match &self.subject {
             Subject::Proxy(proxy) => permissions.allows(Resource::Service.write(&proxy.service)),
             Subject::Direct(_) => true,
         };
-        let is_denied = slot.error.as_ref().is_some_and(|error| error.is_denial);
-        match &slot.reading {
-            Some(Reading::Permissions(permissions)) if may_run(permissions) => {
+        match (&slot.reading, &slot.error) {
+            (Some(Reading::Permissions(permissions)), _) if may_run(permissions) => {
                 Authorization::Permitted(permissions.clone())
             }
-            Some(_) => Authorization::Revoked,
-            None if is_denied => Authorization::Revoked,
-            None => Authorization::Unknown,
+            (Some(_), _) => Authorization::Revoked(Cause::PermissionDenied {
+                token: TokenUse::Proxy,
+            }),
+            (None, Some(error)) if error.is_denial() => Authorization::Revoked(error.cause.clone()),
+            (None, _) => Authorization::Unknown,
         }
     }
 

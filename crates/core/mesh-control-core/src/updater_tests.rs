@@ -6,8 +6,10 @@ use std::sync::Arc;
 use serde_json::json;
 use tribune_api::service::NodeService;
 use tribune_mesh_model::entry::Entry;
+use tribune_mesh_model::outcomes::{Cause, TokenUse};
 use tribune_mesh_model::plan::{Plan, Role, Site};
 use tribune_mesh_model::stream::{Certificate, Instances, Update};
+use tribune_state::acl::Denial;
 use tribune_state::{Permissions, Secret};
 
 use super::*;
@@ -78,10 +80,7 @@ impl Client {
 
     fn read(&self, id: SubscriptionId, subscription: &Subscription) -> Option<Input> {
         if self.is_token_deleted && subscription.reader == Reader::Proxy {
-            let denial = ReadError {
-                is_denial: true,
-                text: "ACL not found".to_owned(),
-            };
+            let denial = ReadError::denied(&Denial::UnknownToken);
             return Some(Input::Read(id, Err(denial)));
         }
         let reading = match &subscription.topic {
@@ -108,6 +107,7 @@ impl Client {
                 Reading::Certificate {
                     certificate,
                     end_s: CERTIFICATE_END_S,
+                    renewal_error: None,
                 }
             }
             _ => return None,
@@ -155,7 +155,7 @@ impl Client {
         let (id, instances) = self.instances_in(datacenter);
         let reading = Reading::Instances {
             instances,
-            is_hidden: false,
+            hidden_by: None,
             rank,
             has_leader,
         };
@@ -165,7 +165,7 @@ impl Client {
     fn fail(&mut self, datacenter: &str) {
         let (id, _) = self.instances_in(datacenter);
         let error = ReadError {
-            is_denial: false,
+            cause: Cause::Unknown,
             text: "No cluster leader".to_owned(),
         };
         self.step(Input::Read(id, Err(error)));
@@ -281,4 +281,47 @@ fn a_client_that_never_had_a_certificate_ends_with_its_token() {
     client.is_token_deleted = true;
     client.read_again();
     assert!(client.has_ended);
+}
+
+#[test]
+fn instances_that_the_token_cannot_read_are_a_failure_until_it_can() {
+    let mut client = Client::sidecar();
+    let (id, instances) = client.instances_in("east");
+    let reading = Reading::Instances {
+        instances,
+        hidden_by: Some(TokenObstacle::UnknownThere),
+        rank: FailoverRank::Failing,
+        has_leader: true,
+    };
+    let effects = client.updater.step(Input::Read(id, Ok(reading)), 0);
+    let is_unreadable = |effect: &Effect| matches!(effect, Effect::Send(Update::Unreadable(_)));
+    assert!(effects.iter().any(is_unreadable));
+    let failure = client.updater.status().failure().unwrap();
+    let token = TokenUse::Proxy;
+    assert_eq!(failure.cause, Cause::TokenNotFound { token });
+
+    client.answer("east", FailoverRank::Normal, true);
+    assert_eq!(client.updater.status().failure(), None);
+}
+
+#[test]
+fn a_certificate_that_cannot_be_renewed_is_a_failure() {
+    let mut client = Client::sidecar();
+    let mut subscriptions = client.subscriptions.iter();
+    let (id, subscription) = subscriptions
+        .find(|(_, subscription)| matches!(subscription.topic, Topic::Certificate { .. }))
+        .unwrap();
+    let mut input = client.read(*id, subscription).unwrap();
+    let Input::Read(_, Ok(Reading::Certificate { renewal_error, .. })) = &mut input else {
+        panic!("expected a certificate")
+    };
+    *renewal_error = Some(ReadError {
+        cause: Cause::Unknown,
+        text: "No cluster leader".to_owned(),
+    });
+    client.step(input);
+    assert_eq!(
+        client.updater.status().failure().unwrap().error,
+        "the agent cannot renew the certificate of \"db\": No cluster leader"
+    );
 }

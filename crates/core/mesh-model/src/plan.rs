@@ -23,8 +23,8 @@ use crate::{Protocol, WILDCARD};
 
 /// The newest format version of `Plan`, the configuration that an agent sends to a mesh proxy.
 /// Format 2 added `limits` and `trusted_proxies`. Format 3 added `version`, `is_partial`,
-/// `is_draining` and `is_probe`.
-pub const FORMAT: u32 = 3;
+/// `is_draining` and `is_probe`. Format 4 added the updates `Unreadable` and `Question`.
+pub const FORMAT: u32 = 4;
 
 /// The maximum number of retries per request. More would multiply the load on a failing service.
 pub const RETRIES_MAX: u64 = 10;

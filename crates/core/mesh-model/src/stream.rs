@@ -7,9 +7,12 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tribune_outcomes::Failure;
 use tribune_state::Secret;
 use tribune_state::mesh_traffic::{CallReport, Calls};
 
+use crate::inspection::{Answer, Question};
+use crate::outcomes::ProxyOutcomes;
 use crate::plan::{Plan, Source};
 
 /// While an agent has no updates for a proxy, it sends an empty line this often.
@@ -47,7 +50,7 @@ pub enum Update {
     /// Explains why a part of the configuration is missing or outdated. The proxy keeps
     /// what it has.
     Problem(String),
-    /// The agent cannot currently fetch the list of instances that the `Source` describes.
+    /// The older form of [`Update::Unreadable`], which gives no reason.
     Unavailable(Source),
     /// The proxy's ACL token was deleted, has expired, or has lost `service:write` on the proxy's
     /// service. [`REVOKED_WARNING`] describes the consequences.
@@ -57,7 +60,16 @@ pub enum Update {
     /// The proxy is not registered, so the agent has no configuration for it. The proxy drains the
     /// listeners that it currently has.
     Unregistered,
+    /// The proxy has no list of these instances, or an empty one, because the agent cannot read
+    /// them. The reason stands until the next `Instances` of the same source.
+    Unreadable(Box<UnreadableInstances>),
+    /// The proxy should reply with [`Report::Answer`].
+    Question(Question),
 }
+
+/// The first version of the agent-to-proxy protocol that has the messages `Unreadable` and
+/// `Question`.
+pub const FORMAT_WITH_QUESTIONS: u32 = 4;
 
 /// The first version of the agent-to-proxy protocol that has the messages `Revoked` and
 /// `Unregistered`, and configurations that update only the intentions (`Plan::is_partial`).
@@ -83,6 +95,9 @@ impl Update {
             }
             Update::Unregistered if is_old_proxy => {
                 return Update::Problem("it is not registered".into());
+            }
+            Update::Unreadable(unreadable) if format < FORMAT_WITH_QUESTIONS => {
+                return Update::Unavailable(unreadable.source.clone());
             }
             _ => {}
         }
@@ -131,6 +146,10 @@ pub enum Report {
     /// first heartbeat, the agent expects one every [`ALIVE_INTERVAL_S`] seconds. Agents that run
     /// an older version of Tribune reject this message with status 400.
     Alive(u64),
+    /// The proxy's own fault, and the outcomes of its latest calls. Agents that run an older
+    /// version of Tribune reject this message with status 400.
+    Outcomes(Box<ProxyOutcomes>),
+    Answer(Answer),
 }
 
 /// The certificate and key of a service, and the roots that the service trusts, in PEM form.
@@ -152,6 +171,14 @@ pub struct Instances {
     pub rows: String,
     /// The nodes that used to run an instance of this service, and have since left the cluster.
     pub left: Vec<String>,
+}
+
+/// Instances that an agent cannot read for a proxy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadableInstances {
+    pub source: Source,
+    /// The error is a whole sentence, which the proxy passes on to its clients.
+    pub failure: Failure,
 }
 
 /// Describes what is wrong with a proxy's configuration. The default value means nothing is wrong.

@@ -109,6 +109,11 @@ impl Inputs {
                 // new empty pool makes `Inputs::warnings` report that the upstream cannot be read.
                 self.ensure_pool(&source);
             }
+            Update::Unreadable(unreadable) => {
+                return self.take(Update::Unavailable(unreadable.source), now);
+            }
+            // Only the built-in proxy is asked questions.
+            Update::Question(_) => {}
             Update::Problem(problem) => return vec![problem],
         }
         Vec::new()

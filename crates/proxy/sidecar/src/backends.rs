@@ -5,8 +5,11 @@
 //! Instances arrive separately from plans, as one list for each `Source`: the service, prepared
 //! query or address that a target names. A `Planned` pairs a target with its `Backend`.
 
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::watch;
 use tribune_api::duration::GoDuration;
@@ -19,13 +22,17 @@ use tribune_base::file_stamp::FileStamp;
 use tribune_client::tls::chain::Role;
 use tribune_mesh_model::entry::BalancingPolicy;
 use tribune_mesh_model::plan::{Plan, Source, SourceKind, Target};
-use tribune_mesh_model::stream::Instances;
+use tribune_mesh_model::stream::{Instances, UnreadableInstances};
+use tribune_outcomes::Failure;
+use tribune_state::acl::is_uuid;
 
 use crate::counters::SentCounters;
 use crate::monitor::Monitor;
 use crate::outside::{self, FilesError};
 use crate::tls::{Expected, Identity, TargetTls};
 
+/// Stands for the id of a prepared query in messages.
+pub(crate) const QUERY_WITHOUT_NAME: &str = "a prepared query";
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// How long the proxy waits for the head of a response, and how long an upload may stall. A route's
 /// `RequestTimeout` replaces this limit if it is longer. The limit is generous, so that the
@@ -41,6 +48,8 @@ pub(crate) struct Backends {
     /// calls. The lists are kept so that a backend that is added by a later configuration gets its
     /// instances right away.
     instances: Vec<Instances>,
+    /// The sources whose instances the agent cannot read, with the reasons.
+    unreadable: Vec<UnreadableInstances>,
     /// The error, if the backend of one of the plan's targets could not be built or reloaded.
     pub fault: Option<String>,
 }
@@ -52,6 +61,11 @@ pub(crate) struct Planned {
     pub backend: Arc<Backend>,
     /// The counters of calls to the target, or `None` if the target is outside the mesh.
     pub sent: Option<Arc<SentCounters>>,
+    /// The TLS settings for connections to the instances, or `None` if they use plain TCP.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The TLS server name of those connections. If it is empty, the instance's host is used.
+    pub server_name: String,
+    lookup: LookupState,
     limits: Limits,
     /// The mesh certificate that the proxy presents when it calls the target. It is `None` if the
     /// target is outside the mesh.
@@ -60,6 +74,26 @@ pub(crate) struct Planned {
     expected: Arc<Expected>,
     /// The state of the target's TLS files just before they were read, to detect later changes.
     file_stamps: Vec<Option<FileStamp>>,
+}
+
+/// Whether the agent can read the instances of a target.
+#[derive(Default)]
+struct LookupState {
+    /// True if `failure` is set. Each call checks this flag, and so needs no lock.
+    has_failed: AtomicBool,
+    failure: Mutex<Option<Failure>>,
+}
+
+impl LookupState {
+    fn set(&self, failure: Option<Failure>) {
+        let mut current = self.lock();
+        self.has_failed.store(failure.is_some(), Relaxed);
+        *current = failure;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Failure>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Why the proxy cannot call a target.
@@ -87,8 +121,9 @@ impl Backends {
         let Plan {
             targets, limits, ..
         } = plan;
-        self.instances
-            .retain(|list| targets.iter().any(|target| target.source == list.source));
+        let is_planned = |source: &Source| targets.iter().any(|target| target.source == *source);
+        self.instances.retain(|list| is_planned(&list.source));
+        self.unreadable.retain(|known| is_planned(&known.source));
 
         let mut fault = None;
         let mut backends = Vec::with_capacity(targets.len());
@@ -106,6 +141,9 @@ impl Backends {
                 Ok(new) => {
                     for instances in &self.instances {
                         new.follow(instances);
+                    }
+                    for unreadable in &self.unreadable {
+                        new.note_unreadable(unreadable);
                     }
                     backends.push(Some(Arc::new(new)));
                 }
@@ -145,6 +183,11 @@ impl Backends {
         })
     }
 
+    /// Returns the backend of a target in the current plan, or `None` if the proxy cannot call it.
+    pub fn of(&self, target: &Target) -> Option<&Arc<Planned>> {
+        self.all.iter().find(|planned| planned.target == *target)
+    }
+
     /// Returns true if a TLS file of some target has changed, or could not be loaded.
     pub fn need_reload(&self, plan: &Plan) -> bool {
         let is_current = |target: &Target| {
@@ -168,7 +211,20 @@ impl Backends {
         }
         self.instances
             .retain(|list| list.source != instances.source);
+        self.unreadable
+            .retain(|known| known.source != instances.source);
         self.instances.push(instances);
+    }
+
+    /// Like `give_up`, but also remembers the reason, for the calls that find no instance.
+    pub fn note_unreadable(&mut self, unreadable: UnreadableInstances) {
+        self.give_up(unreadable.source.clone());
+        for planned in &self.all {
+            planned.note_unreadable(&unreadable);
+        }
+        self.unreadable
+            .retain(|known| known.source != unreadable.source);
+        self.unreadable.push(unreadable);
     }
 
     /// Handles a failure to look up the instances of `source`, such as a service or a prepared
@@ -224,12 +280,12 @@ impl Planned {
         };
 
         let settings = LoadBalancer {
-            instance_server_name: server_name,
+            instance_server_name: server_name.clone(),
             limits,
             ..balancer_settings(target)
         };
         let (tls_config, lifetimes) = tls.map(|tls| (Arc::new(tls.config), tls.lifetimes)).unzip();
-        let mut backend = Backend::new(settings, tls_config)?;
+        let mut backend = Backend::new(settings, tls_config.clone())?;
         backend.lifetimes = lifetimes;
         backend.is_http2 = target.is_http2;
         backend.rewrites_host = target.rewrites_host;
@@ -245,17 +301,47 @@ impl Planned {
             target: target.clone(),
             backend: backend.into(),
             sent: identity.map(|identity| {
-                monitor.sent_counters(
-                    &identity.service,
-                    expected.clone(),
-                    &target.source.datacenter,
-                )
+                monitor.sent_counters(&identity.service, expected.clone(), &target.source)
             }),
+            tls: tls_config,
+            server_name,
+            lookup: LookupState::default(),
             limits,
             identity: identity.cloned(),
             expected,
             file_stamps,
         })
+    }
+
+    /// Returns the name of the service that the target's instances belong to.
+    pub fn service(&self) -> String {
+        let name = self.expected.service.borrow();
+        // Until a prepared query has its first result, this is the query's name or id. An id must
+        // not be shown, because anybody who knows it can run the query.
+        if is_uuid(&name) {
+            QUERY_WITHOUT_NAME.to_owned()
+        } else {
+            name.clone()
+        }
+    }
+
+    /// If the target has no instance because the agent cannot read them, returns the reason.
+    #[inline]
+    pub fn lookup_failure(&self) -> Option<Failure> {
+        if !self.lookup.has_failed.load(Relaxed) {
+            return None;
+        }
+        let has_earlier_instances = self.backend.selection().targets().next().is_some();
+        if has_earlier_instances {
+            return None;
+        }
+        self.lookup.lock().clone()
+    }
+
+    fn note_unreadable(&self, unreadable: &UnreadableInstances) {
+        if unreadable.source == self.target.source {
+            self.lookup.set(Some(unreadable.failure.clone()));
+        }
     }
 
     fn has_current_files(&self) -> bool {
@@ -272,6 +358,7 @@ impl Planned {
             left: departed_nodes,
         } = instances;
         if *source == self.target.source {
+            self.lookup.set(None);
             // For a prepared query, only its result says which service the instances' certificates
             // must name.
             self.expected.service.send_replace(service.clone());
@@ -284,7 +371,7 @@ impl Planned {
     }
 }
 
-fn balancer_settings(target: &Target) -> LoadBalancer {
+pub(crate) fn balancer_settings(target: &Target) -> LoadBalancer {
     let whole_response_timeout = target.response_timeout;
     let positive_or = |time: GoDuration, default| if time.0 > 0 { time } else { default };
     LoadBalancer {
@@ -349,9 +436,14 @@ fn mesh_tls(
     expected: Arc<Expected>,
     needs_tls13: bool,
 ) -> Result<TargetTls, rustls::Error> {
-    let config = identity.client(expected, needs_tls13)?;
+    let config = identity.client(expected.clone(), needs_tls13)?;
     let identity = identity.clone();
     let lifetimes: LifetimeSource = Arc::new(move |peer_chain| {
+        tracing::debug!(
+            source = identity.service,
+            destination = *expected.service.borrow(),
+            "verified the certificate of an instance"
+        );
         identity
             .handshake(peer_chain, Role::Server)
             .lifetime(wall_ms())
@@ -401,6 +493,38 @@ mod tests {
         backends.replace(&Plan::default(), None, &monitor);
         backends.replace(&plan, None, &monitor);
         assert_eq!(backends.all[0].backend.status().len(), 0);
+    }
+
+    #[test]
+    fn the_reason_for_missing_instances_stands_until_the_next_list() {
+        let source = Source {
+            kind: SourceKind::Catalog,
+            name: "db".into(),
+            ..Source::default()
+        };
+        let plan = Plan {
+            targets: vec![Target {
+                source: source.clone(),
+                ..Target::default()
+            }],
+            ..Plan::default()
+        };
+        let failure = Failure::new(tribune_outcomes::Cause::Unknown, &"the token is not known");
+        let mut backends = Backends::default();
+        backends.note_unreadable(UnreadableInstances {
+            source: source.clone(),
+            failure: failure.clone(),
+        });
+        backends.replace(&plan, None, &Monitor::new("edge"));
+        assert_eq!(backends.all[0].lookup_failure(), Some(failure));
+
+        backends.follow(Instances {
+            source,
+            service: "db".into(),
+            rows: "[]".to_owned(),
+            left: Vec::new(),
+        });
+        assert_eq!(backends.all[0].lookup_failure(), None);
     }
 
     #[test]

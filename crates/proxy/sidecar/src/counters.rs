@@ -13,7 +13,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tribune_mesh_model::inspection::RecentCalls;
 use tribune_state::mesh_traffic::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
+
+use crate::call_tally::CallTally;
 
 /// How often the proxy reports new call counts to its agent, in seconds. It is also the period
 /// within which the proxy does not log the same warning twice.
@@ -47,6 +50,8 @@ pub(crate) struct Counters {
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
+    /// How the calls have ended. Only the inbound listener uses this.
+    pub outcomes: CallTally,
 }
 
 /// The running totals of a `Counters` at one moment. The difference between two of these gives the
@@ -76,6 +81,7 @@ impl Default for Counters {
             late_errors: AtomicU64::new(0),
             latencies: [const { AtomicU32::new(0) }; _],
             cause: LastCause::default(),
+            outcomes: CallTally::default(),
         }
     }
 }
@@ -194,15 +200,20 @@ pub(crate) struct SentCounters {
     /// The calls that were sent, but got no complete response.
     unanswered: AtomicU64,
     cause: LastCause,
+    /// The calls that have failed since the last one that did not. A report does not reset this.
+    failures_in_a_row: AtomicU64,
+    pub outcomes: CallTally,
 }
 
 impl SentCounters {
     pub fn add_answered(&self) {
         self.answered.fetch_add(1, Relaxed);
+        self.failures_in_a_row.store(0, Relaxed);
     }
 
     pub fn add_error_response(&self) {
         self.error_responses.fetch_add(1, Relaxed);
+        self.failures_in_a_row.fetch_add(1, Relaxed);
     }
 
     /// Counts a TCP connection that the destination's proxy closed before sending a byte. TCP has
@@ -222,6 +233,15 @@ impl SentCounters {
             &self.unreached
         };
         counter.fetch_add(1, Relaxed);
+        self.failures_in_a_row.fetch_add(1, Relaxed);
+    }
+
+    /// Describes the calls of the last minute.
+    pub fn recent(&self, now: Duration) -> RecentCalls {
+        RecentCalls {
+            failures_in_a_row: self.failures_in_a_row.load(Relaxed),
+            ..self.outcomes.recent(now)
+        }
     }
 
     fn tally(&self) -> Tally {

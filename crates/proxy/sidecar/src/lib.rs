@@ -13,15 +13,20 @@
 
 mod access_log;
 mod backends;
+mod call_tally;
 pub mod caller;
 mod counters;
 mod headers;
+mod inspection;
 mod lifetime;
 mod listener;
 mod monitor;
 mod normalizer;
 mod outcome;
+mod outcome_reports;
 mod outside;
+mod port_watch;
+mod probe;
 mod public_tls;
 mod routing;
 mod session;
@@ -42,17 +47,25 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_base::task::{Task, boxed, spawn_blocking};
+use tribune_mesh_model::inspection::Question;
+use tribune_mesh_model::outcomes::ProxyOutcomes;
 use tribune_mesh_model::plan::{self, Plan, Role};
 use tribune_mesh_model::stream::{
     ALIVE_INTERVAL_S, Certificate, NOTE_CANNOT_LISTEN, REVOKED_WARNING, Report, Update,
 };
+use tribune_outcomes::{Cause, Failure};
+use tribune_reporting::cause_of_io;
 use tribune_request_log::TraceSettings;
 use tribune_sorted::SortedMap;
 
 use self::access_log::AccessLog;
 use self::backends::{Backends, Planned};
+use self::inspection::Upstreams;
 use self::listener::{Listener, VirtualHosts};
 use self::monitor::Monitor;
+use self::outcome_reports::OutcomeReports;
+pub use self::outcome_reports::Reporter;
+use self::port_watch::{PortState, PortWatch};
 pub use self::public_tls::PublicTls;
 use self::tls::Identity;
 
@@ -64,6 +77,13 @@ const FILE_CHECK_TICKS: u64 = 3;
 /// How often the proxy reports the version of its plan again, in `TICK`s of one second each. The
 /// repetition makes up for a report that did not reach the agent.
 const REMINDER_TICKS: u64 = 60;
+/// How often the proxy tests that its ports can be reached, in `TICK`s of one second each.
+const PORT_TEST_TICKS: u64 = 3;
+/// How often the proxy reports calls that have succeeded, in `TICK`s of one second each. Failures
+/// are reported with the next tick.
+const SUCCESS_REPORT_TICKS: u64 = 3;
+/// The most questions that the proxy works on at once. Further ones get no answer.
+const QUESTIONS_MAX: usize = 8;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
@@ -71,9 +91,6 @@ const REPORTS_MAX: usize = 16_384;
 /// This value marks a plan without a version, such as the empty one with which the proxy starts.
 /// Such a plan is not reported.
 const NO_VERSION: u64 = 0;
-
-/// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
-pub type Reporter = dyn Fn(Report) -> Task + Send + Sync;
 
 pub struct Options {
     /// The id of the proxy's registration or, if it has none, the name of its service.
@@ -103,8 +120,12 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         monitor: Arc::new(monitor),
         options,
         reports,
+        outcome_reports: OutcomeReports::new(reporter.clone()),
         reporter,
         heartbeat: JoinSet::new(),
+        answers: JoinSet::new(),
+        port_watch: PortWatch::default(),
+        certificate_fault: None,
         plan: Plan::default(),
         identities: SortedMap::new(),
         backends: Backends::default(),
@@ -161,6 +182,12 @@ struct Sidecar {
     /// The task that is sending a heartbeat to the agent. Heartbeats bypass the `reports` queue,
     /// because that queue can stall while the agent waits for the servers.
     heartbeat: JoinSet<()>,
+    outcome_reports: OutcomeReports,
+    /// The tasks that are answering questions of the agent.
+    answers: JoinSet<()>,
+    port_watch: PortWatch,
+    /// Why the proxy could not load the last certificate that it was sent.
+    certificate_fault: Option<Failure>,
     monitor: Arc<Monitor>,
     plan: Plan,
     /// The proxy's certificates and keys, by service name.
@@ -178,7 +205,7 @@ struct Port {
     /// The balancer that serves the port, or `None` while the port cannot be opened.
     balancer: Option<Proxy>,
     /// The reason why the port cannot be opened.
-    fault: Option<String>,
+    fault: Option<Failure>,
     /// True once the port has stopped accepting connections for good, because the proxy's service
     /// was deregistered. Its open connections continue. If the service is registered again, a new
     /// `Port` takes over the address.
@@ -196,6 +223,8 @@ impl Sidecar {
             Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
             Update::Unavailable(source) => self.backends.give_up(source),
+            Update::Unreadable(unreadable) => self.backends.note_unreadable(*unreadable),
+            Update::Question(question) => self.answer(question),
             Update::Problem(why) => tracing::warn!(
                 proxy,
                 why,
@@ -287,19 +316,55 @@ impl Sidecar {
     }
 
     fn set_certificate(&mut self, new: Certificate) {
+        self.certificate_fault = None;
         match Identity::renew(self.identities.get(&new.service), &new) {
             Ok(Some(identity)) => {
                 self.identities.insert(new.service, identity);
                 self.apply();
             }
             Ok(None) => {}
-            Err(why) => tracing::error!(
-                proxy = self.options.id,
-                %why,
-                "cannot load the new certificate, so the old one stays in use: restart the agent \
-                 to get another"
-            ),
+            Err(why) => {
+                tracing::error!(
+                    proxy = self.options.id,
+                    %why,
+                    "cannot load the new certificate, so the old one stays in use: restart the \
+                     agent to get another"
+                );
+                let text = format!("the proxy cannot load its new certificate: {why}");
+                self.certificate_fault = Some(Failure::new(Cause::Unknown, &text));
+            }
         }
+    }
+
+    /// Starts a task that tells the agent how this proxy reaches the service in `question`.
+    fn answer(&mut self, question: Question) {
+        while self.answers.try_join_next().is_some() {}
+        if self.answers.len() >= QUESTIONS_MAX {
+            return;
+        }
+        let now = self.monitor.sample();
+        let upstreams = Upstreams::find(
+            &self.plan,
+            &self.backends,
+            &question.destination,
+            |address| self.port_state(address),
+        );
+        let reporter = self.reporter.clone();
+        self.answers.spawn(boxed(async move {
+            let answer = upstreams.answer(question, now).await;
+            reporter(Report::Answer(answer)).await;
+        }));
+    }
+
+    fn active_ports(&self) -> impl Iterator<Item = &Port> {
+        self.ports.iter().filter(|port| !port.is_draining)
+    }
+
+    /// Returns the state of the port for the plan's listener at `address`.
+    fn port_state(&self, address: &str) -> PortState {
+        let port = self.active_ports().find(|port| port.address == address);
+        port.map(|port| port.state(&self.port_watch))
+            .unwrap_or_default()
     }
 
     /// Marks every listener of the plan as draining, including those for upstreams and metrics.
@@ -432,9 +497,8 @@ impl Sidecar {
                     self.monitor
                         .warn("cannot listen: the proxy will retry", address, reason);
                     let purpose = listener.purpose();
-                    *fault = Some(format!(
-                        "{NOTE_CANNOT_LISTEN} {address} ({purpose}): {reason}"
-                    ));
+                    let text = format!("{NOTE_CANNOT_LISTEN} {address} ({purpose}): {reason}");
+                    *fault = Some(Failure::new(cause_of_io(&error), &text));
                 }
             }
         }
@@ -443,10 +507,45 @@ impl Sidecar {
     /// Returns why a part of the plan does not work: a port that cannot be opened, or else a
     /// backend or a route that cannot be used. Returns `None` if everything works.
     fn fault(&self) -> Option<String> {
-        let mut active_ports = self.ports.iter().filter(|port| !port.is_draining);
-        active_ports
-            .find_map(|port| port.fault.clone())
+        self.active_ports()
+            .find_map(|port| Some(port.fault.as_ref()?.error.clone()))
             .or_else(|| self.backends.fault.clone())
+    }
+
+    /// Like `fault`, but with a cause. This also covers what is not a fault of the plan: a blocked
+    /// port, and a certificate that cannot be loaded.
+    fn failure(&self) -> Option<Failure> {
+        let of_backend = || Some(Failure::new(Cause::Unknown, self.backends.fault.as_ref()?));
+        self.active_ports()
+            .find_map(|port| port.state(&self.port_watch).failure)
+            .or_else(|| self.certificate_fault.clone())
+            .or_else(of_backend)
+    }
+
+    /// Tells the agent how the latest calls have ended, and what is wrong with the proxy itself.
+    fn report_outcomes(&mut self) {
+        self.monitor.sample();
+        if self.ticks.is_multiple_of(REMINDER_TICKS) {
+            self.outcome_reports.repeat_state();
+        }
+        if self.plan.version == NO_VERSION || !self.outcome_reports.is_ready() {
+            return;
+        }
+        let are_successes_due = self.ticks.is_multiple_of(SUCCESS_REPORT_TICKS);
+        let outcomes = ProxyOutcomes {
+            version: self.plan.version,
+            fault: self.failure(),
+            calls: self.monitor.due_outcomes(are_successes_due),
+        };
+        self.outcome_reports.send(outcomes);
+    }
+
+    fn test_ports(&mut self) {
+        self.port_watch.collect();
+        if self.ticks.is_multiple_of(PORT_TEST_TICKS) {
+            let addresses = self.active_ports().filter_map(Port::socket).collect();
+            self.port_watch.start_round(addresses);
+        }
     }
 
     /// Tells the agent that the proxy is alive, unless the proxy runs in the agent's own process.
@@ -483,6 +582,8 @@ impl Sidecar {
         if self.ticks.is_multiple_of(ALIVE_INTERVAL_S) {
             self.send_heartbeat();
         }
+        self.test_ports();
+        self.report_outcomes();
         for report in self.monitor.tick() {
             let _ = self.reports.try_send(report);
         }
@@ -523,6 +624,20 @@ impl Port {
                 "the proxy's service is not registered: it has closed this port, and finishes the \
                  open connections"
             );
+        }
+    }
+
+    /// Returns the address of the port's socket, or `None` if the port is not open.
+    fn socket(&self) -> Option<SocketAddr> {
+        self.balancer.as_ref().map(Proxy::address)
+    }
+
+    fn state(&self, watch: &PortWatch) -> PortState {
+        let socket = self.socket();
+        let blocked = socket.and_then(|socket| watch.failure_of(socket));
+        PortState {
+            socket,
+            failure: self.fault.as_ref().or(blocked).cloned(),
         }
     }
 

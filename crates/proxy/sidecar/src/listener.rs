@@ -30,6 +30,7 @@ use crate::backends::Planned;
 use crate::lifetime;
 use crate::monitor::{Monitor, role_name};
 use crate::normalizer::Normalizer;
+use crate::probe::responder::{self, Responder};
 use crate::public_tls::PublicTls;
 use crate::routing::Route;
 use crate::session::{Connection, Peer};
@@ -274,7 +275,22 @@ impl Acceptor for Listener {
     }
 
     fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>> {
-        self.virtual_hosts.borrow().find(server_name)?.tls.clone()
+        let virtual_hosts = self.virtual_hosts.borrow();
+        let Some(virtual_host) = virtual_hosts.find(server_name) else {
+            let proxy = &self.monitor.proxy;
+            tracing::debug!(
+                proxy,
+                server_name,
+                "the proxy does not serve this TLS server name"
+            );
+            return None;
+        };
+        let usual = virtual_host.tls.as_ref()?;
+        if virtual_hosts.role == Role::Inbound {
+            Some(responder::tls_for(server_name, usual))
+        } else {
+            Some(usual.clone())
+        }
     }
 
     /// Lets a client test whether the application behind this sidecar is running, as `tribune why
@@ -309,7 +325,10 @@ impl Acceptor for Listener {
     ) -> Option<ConnectionHandler> {
         let virtual_hosts = self.virtual_hosts.borrow().clone();
         let ip = addresses.client.ip().to_canonical();
+        let proxy = &self.monitor.proxy;
+        let client = addresses.client;
         let refuse = |reason: &str| {
+            tracing::debug!(proxy, %client, reason, "the proxy refused a connection");
             self.monitor
                 .warn("refused a connection", &ip.to_string(), reason);
             None
@@ -350,6 +369,24 @@ impl Acceptor for Listener {
         }
 
         let role = virtual_hosts.role;
+        tracing::debug!(
+            proxy,
+            %client,
+            listener = %addresses.local,
+            role = role_name(role),
+            service = virtual_host.service,
+            is_http = virtual_host.is_http,
+            tls = tls.and_then(|tls| tls.protocol_version()?.as_str()),
+            server_name,
+            caller = caller.as_ref().map(|caller| &caller.service),
+            "the proxy accepted a connection"
+        );
+        if tls.is_some_and(responder::is_probe) {
+            return Some(ConnectionHandler::Http(Rc::new(Responder {
+                virtual_host: virtual_host.clone(),
+                caller: caller?.service,
+            })));
+        }
         let peer = Peer {
             addresses,
             identity: caller,

@@ -2,14 +2,17 @@
 //! services.
 //!
 //! Connections count their calls in shared counters, which they get from the `Monitor`. Once per
-//! second, `Monitor::tick` turns the counts that are due into reports for the agent.
+//! second, `Monitor::tick` turns the counts that are due into reports for the agent, and
+//! `Monitor::sample` updates the outcomes of calls, which `Monitor::due_outcomes` hands out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use tribune_base::clock::wall_ms;
 use tribune_mesh_model::WILDCARD;
-use tribune_mesh_model::plan::Role;
+use tribune_mesh_model::outcomes::{CallEnd, CallOutcomes};
+use tribune_mesh_model::plan::{Role, Source};
 use tribune_mesh_model::stream::Report;
 use tribune_mesh_rules::intention::Call;
 use tribune_request_log::Recorder;
@@ -17,7 +20,8 @@ use tribune_sorted::SortedMap;
 use tribune_state::acl::is_uuid;
 use tribune_state::mesh_traffic::{CallReport, ReceivedCalls, SentCalls};
 
-use crate::backends::Planned;
+use crate::backends::{Planned, QUERY_WITHOUT_NAME};
+use crate::call_tally::Unreported;
 use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 use crate::tls::{Expected, Identity};
 
@@ -42,6 +46,7 @@ pub(crate) struct Monitor {
     pub proxy: String,
     /// Records the spans of requests, or is `None` if tracing is off.
     pub recorder: Option<Arc<Recorder>>,
+    started_at: Instant,
     state: Mutex<State>,
 }
 
@@ -79,7 +84,29 @@ struct Callee {
     /// for a prepared query it can change with each result.
     expected: Arc<Expected>,
     datacenter: String,
+    /// The id of the prepared query that finds the instances, if the upstream names it by its id.
+    query_id: Option<String>,
     calls: Outgoing,
+}
+
+impl Callee {
+    /// Returns the name of the called service, or `None` while that is not known.
+    fn destination(&self) -> Option<String> {
+        let name = self.expected.service.borrow();
+        // Until a prepared query has its first result, this is the query's name or id. An id must
+        // not be reported, because anybody who knows it can run the query.
+        (!is_uuid(&name)).then(|| name.clone())
+    }
+
+    /// Completes the balancer's message about a failed call, which names no datacenter.
+    fn describe(&self, error: &str) -> String {
+        let destination = self.expected.service.borrow();
+        let text = format!("calling {} in {}: {error}", *destination, self.datacenter);
+        match &self.query_id {
+            Some(id) => text.replace(id, QUERY_WITHOUT_NAME),
+            None => text,
+        }
+    }
 }
 
 impl Monitor {
@@ -87,6 +114,7 @@ impl Monitor {
         Monitor {
             proxy: proxy.to_owned(),
             recorder: None,
+            started_at: Instant::now(),
             state: Mutex::default(),
         }
     }
@@ -148,16 +176,16 @@ impl Monitor {
         &self,
         source: &str,
         expected: Arc<Expected>,
-        datacenter: &str,
+        instances: &Source,
     ) -> Arc<SentCounters> {
         let calls = Outgoing::default();
         let counters = calls.counters.clone();
         let source = source.to_owned();
-        let datacenter = datacenter.to_lowercase();
         self.state().callees.push(Callee {
             source,
             expected,
-            datacenter,
+            datacenter: instances.datacenter.to_lowercase(),
+            query_id: is_uuid(&instances.name).then(|| instances.name.clone()),
             calls,
         });
         counters
@@ -195,6 +223,56 @@ impl Monitor {
         if self.admit_warning(what, &[source, destination, intention]) {
             tracing::warn!(source, destination, intention, "{what}");
         }
+    }
+
+    /// Brings the outcomes of all calls up to date. Call this at least once per second. Returns the
+    /// time on the clock of those outcomes.
+    pub fn sample(&self) -> Duration {
+        let now = self.started_at.elapsed();
+        let state = self.state();
+        for callee in &state.callees {
+            let outcomes = &callee.calls.counters.outcomes;
+            outcomes.sample(now, |error| callee.describe(error));
+        }
+        for (_, incoming) in state.callers_in_mesh() {
+            let describe = |error: &str| format!("behind {}: {error}", self.proxy);
+            incoming.counters.outcomes.sample(now, describe);
+        }
+        now
+    }
+
+    /// Takes the outcomes that the agent should be told now. Those are the outcomes that include a
+    /// failure or, if `are_successes_due`, all of them.
+    pub fn due_outcomes(&self, are_successes_due: bool) -> Vec<CallOutcomes> {
+        let state = self.state();
+        let sent = state.callees.iter().filter_map(|callee| {
+            let outcomes = &callee.calls.counters.outcomes;
+            let Unreported {
+                counts,
+                last_failure,
+            } = outcomes.take_due(are_successes_due)?;
+            Some(CallOutcomes {
+                end: CallEnd::Source,
+                source: callee.source.clone(),
+                destination: callee.destination()?,
+                counts,
+                last_failure,
+            })
+        });
+        let received = state.callers_in_mesh().filter_map(|(pair, incoming)| {
+            let Unreported {
+                counts,
+                last_failure,
+            } = incoming.counters.outcomes.take_due(are_successes_due)?;
+            Some(CallOutcomes {
+                end: CallEnd::Destination,
+                source: pair.source.clone(),
+                destination: pair.destination.clone(),
+                counts,
+                last_failure,
+            })
+        });
+        sent.chain(received).collect()
     }
 
     /// Returns the call counts that are due to be sent to the agent. Call this once per second.
@@ -262,6 +340,12 @@ impl Monitor {
 }
 
 impl State {
+    /// Returns the received calls whose callers have a certificate, and so are services.
+    fn callers_in_mesh(&self) -> impl Iterator<Item = (&PairKey, &Incoming)> {
+        let pairs = self.pairs.iter();
+        pairs.filter(|(pair, _)| !pair.source.is_empty())
+    }
+
     /// Collects the counts of incoming calls that are to be reported to the agent in this second.
     /// Adds them to `by_service`, under the name of the called service. Callers without a
     /// certificate have no service name, and are left out.
@@ -282,10 +366,7 @@ impl State {
             let Some(calls) = callee.calls.report(self.seconds) else {
                 continue;
             };
-            let destination = callee.expected.service.borrow().clone();
-            // Until a prepared query has its first result, `destination` is the query's name or id.
-            // An id must not be reported, because anybody who knows it can run the query.
-            if !is_uuid(&destination) {
+            if let Some(destination) = callee.destination() {
                 let report = by_service.entry(callee.source.clone()).or_default();
                 report.sent.push(SentCalls {
                     destination,
@@ -431,7 +512,7 @@ mod tests {
             });
             let cause = tribune_state::mesh_traffic::FailureCause::NoInstance;
             monitor
-                .sent_counters("web", expected, "dc1")
+                .sent_counters("web", expected, &Source::default())
                 .add_failure(cause);
         }
         let [Report::Traffic(report)] = &*monitor.tick() else {
@@ -443,6 +524,32 @@ mod tests {
             ("web", "db", 1)
         );
         assert!(monitor.state().callees.is_empty());
+    }
+
+    #[test]
+    fn the_error_of_a_call_does_not_reveal_the_id_of_a_prepared_query() {
+        let id = "8f246b77-f3e1-ff88-5b48-8ec93abf3e05";
+        let monitor = Monitor::new("web-proxy");
+        let expected = Arc::new(Expected {
+            service: tokio::sync::watch::Sender::new("db".to_owned()),
+            datacenter: String::new(),
+        });
+        let query = Source {
+            name: id.to_owned(),
+            datacenter: "dc1".to_owned(),
+            ..Source::default()
+        };
+        let sent = monitor.sent_counters("web", expected, &query);
+        let kind = tribune_balancer::proxy::FaultKind::NoInstance;
+        sent.outcomes
+            .fail_late(kind, &format!("no instance of {id}"));
+        monitor.sample();
+
+        let calls = monitor.due_outcomes(false).remove(0);
+        assert_eq!(
+            calls.last_failure.unwrap().error,
+            "calling db in dc1: no instance of a prepared query"
+        );
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use tribune_balancer::proxy::Failure;
+use tribune_balancer::proxy::{Failure, FaultKind};
 use tribune_state::mesh_traffic::FailureCause;
 
 use crate::counters::{Counters, SentCounters};
@@ -59,14 +59,22 @@ impl CallOutcome {
             Failure::Timeout => FailureCause::Timeout,
             Failure::Broken => FailureCause::Broken,
         };
+        let (late_kind, late_error) = match failure {
+            Failure::Timeout => (FaultKind::TimedOut, "the response did not end in time"),
+            _ => (FaultKind::ConnectionLost, "the response broke off"),
+        };
         if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(cause);
+            if has_head {
+                sent.outcomes.fail_late(late_kind, late_error);
+            }
         }
         // A response that broke off after its head is counted here. Without a head, the proxy sends
         // its client an error response, and `count_error` counts the failure then.
         if has_head && self.add_error_once(counters) {
             // The proxies at both ends see the broken response, and both count it.
             counters.add_late_error();
+            counters.outcomes.fail_late(late_kind, late_error);
         }
         counters.note_cause(cause);
     }
@@ -115,20 +123,23 @@ impl CallOutcome {
         // same call is therefore never counted as an error twice.
         if let Some(sent) = self.sent_counters.take() {
             sent.add_rejection();
+            let error = "the destination's proxy closed the connection before its first byte";
+            sent.outcomes.fail_late(FaultKind::ConnectionLost, error);
             counters.add_error();
         }
     }
 
     /// Records that the client disconnected before the head of the response arrived. If the client
-    /// had waited for at least `PATIENCE_MIN`, its own sidecar counts the call as a timeout. A
-    /// shorter wait is taken to be a deliberate cancellation.
-    pub fn leave(&self, waited: Duration) {
+    /// had waited for at least `PATIENCE_MIN`, its own sidecar counts the call as a timeout, and as
+    /// an error of the listener. A shorter wait is taken to be a deliberate cancellation.
+    pub fn leave(&self, counters: &Counters, waited: Duration) {
         let had_left = self.has_client_left.replace(true);
         if had_left || waited < PATIENCE_MIN {
             return;
         }
         if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(FailureCause::Timeout);
+            self.add_error_once(counters);
         }
     }
 
@@ -167,9 +178,9 @@ mod tests {
     #[test]
     fn a_caller_counts_a_client_that_gave_up_late_and_a_broken_success() {
         let gives_up_after = |first| {
-            unanswered(|outcome, _| {
-                outcome.leave(first);
-                outcome.leave(Duration::from_secs(30));
+            unanswered(|outcome, all| {
+                outcome.leave(all, first);
+                outcome.leave(all, Duration::from_secs(30));
             })
         };
         assert_eq!([PATIENCE_MIN / 2, PATIENCE_MIN].map(gives_up_after), [0, 1]);
@@ -185,12 +196,22 @@ mod tests {
     }
 
     #[test]
+    fn a_client_that_gives_up_is_one_error_of_its_listener() {
+        let counters = Counters::default();
+        let outcome = CallOutcome::new(Some(Arc::default()), false);
+        outcome.leave(&counters, PATIENCE_MIN);
+        assert_eq!(counters.read().errors, 1);
+        outcome.count_error(&counters);
+        assert_eq!(counters.read().errors, 1);
+    }
+
+    #[test]
     fn a_destination_says_which_errors_its_caller_counts_too() {
         let mut incoming = Incoming::default();
         let [plain, late, broken] = [(); 3].map(|()| CallOutcome::default());
         plain.count_error(&incoming.counters);
         plain.fail(&incoming.counters, Failure::Broken, true);
-        late.leave(Duration::ZERO);
+        late.leave(&incoming.counters, Duration::ZERO);
         late.count_error(&incoming.counters);
         broken.fail(&incoming.counters, Failure::Broken, true);
         let report = incoming.report(1, "web").unwrap();

@@ -109,6 +109,11 @@ impl Route {
         })
     }
 
+    /// Returns the preferred target of the first split. An inbound route has no other target.
+    pub fn first_target(&self) -> Option<&Arc<Planned>> {
+        self.splits.first()?.targets.first()
+    }
+
     fn random_split(&self) -> Option<&Split> {
         let position = by_weight(random(), || self.splits.iter().map(|split| split.weight))?;
         self.splits.get(position)
@@ -172,14 +177,16 @@ pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusa
     Ok(())
 }
 
-/// Returns the first route that matches a request. If `head` is `None`, the route is for a whole
-/// TCP connection, which any route matches.
-pub(crate) fn find_route<'a>(routes: &'a [Route], head: Option<&Parts>) -> Option<&'a Route> {
+/// Returns the first route that matches a request, and its position. If `head` is `None`, the route
+/// is for a whole TCP connection, which any route matches.
+pub(crate) fn find_route<'a>(
+    routes: &'a [Route],
+    head: Option<&Parts>,
+) -> Option<(usize, &'a Route)> {
+    let mut routes = routes.iter().enumerate();
     match head {
-        Some(head) => routes
-            .iter()
-            .find(|route| route.matches(head, head.uri.path())),
-        None => routes.first(),
+        Some(head) => routes.find(|(_, route)| route.matches(head, head.uri.path())),
+        None => routes.next(),
     }
 }
 

@@ -25,12 +25,13 @@ use tribune_balancer::proxy::router::{
     Addresses, ClientAddress, Decision, Dispatch, Exchange, Forward, Handler, MaybePending,
     ProxyMode, TcpHandler,
 };
-use tribune_balancer::proxy::{Failure, Refusal, Reply};
+use tribune_balancer::proxy::{Failure, Refusal, Reply, Tally};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision as Intention};
 
 use crate::access_log::Access;
+use crate::backends::Planned;
 use crate::counters::Counters;
 use crate::headers::{HeaderChanges, Sender};
 use crate::listener::{Listener, VirtualHost, VirtualHosts};
@@ -58,6 +59,9 @@ pub(crate) struct Connection {
     /// The requests that are in progress, so that a change of the intentions can end them. It may
     /// also hold finished ones.
     open_exchanges: RefCell<Vec<Weak<OpenExchange>>>,
+    /// The number of the request that is being routed, for the debug log. It is `None` for a TCP
+    /// connection, and while that log is off.
+    request_number: Cell<Option<u64>>,
     /// Counts this connection towards the listener's limit until it is dropped.
     _counted: Arc<()>,
 }
@@ -144,8 +148,26 @@ impl Connection {
             caller_header,
             was_allowed: Cell::new(false),
             open_exchanges: RefCell::default(),
+            request_number: Cell::new(None),
             _counted: listener.connections.clone(),
         }
+    }
+
+    /// Like `route`, for an HTTP request. This also has the balancer count how the request ends.
+    pub fn route_request(
+        self: Rc<Self>,
+        head: &mut Parts,
+        origin: IpAddr,
+        dispatch: Dispatch<'_>,
+    ) -> Result<Decision, Refusal> {
+        self.request_number.set(dispatch.request_number());
+        let decision = self.route(Some(head), origin);
+        if let Ok(Decision::Forward(forward)) = &decision
+            && let Some(tally) = &forward.tally
+        {
+            dispatch.count_in(tally);
+        }
+        decision
     }
 
     /// Checks a request against the intentions, and decides whether to forward, answer or refuse
@@ -205,7 +227,7 @@ impl Connection {
             None
         };
         let began = Instant::now();
-        let Some(route) = find_route(&virtual_host.routes, request.as_deref()) else {
+        let Some((position, route)) = find_route(&virtual_host.routes, request.as_deref()) else {
             self.log(kept_head.as_ref(), Some(StatusCode::NOT_FOUND), began);
             let text = "no route matches this host and path";
             return Err(Refusal::new(StatusCode::NOT_FOUND, text));
@@ -227,6 +249,18 @@ impl Connection {
         } = selected
             .inspect_err(|refusal| self.log(kept_head.as_ref(), Some(refusal.status), began))?;
 
+        tracing::debug!(
+            request = self.request_number.get(),
+            client = %self.addresses.client,
+            route = position + 1,
+            target = planned.service(),
+            datacenter = planned.target.source.datacenter,
+            filter = planned.target.source.filter,
+            instances = planned.backend.selection().targets().count(),
+            uses_tls = planned.tls.is_some(),
+            "the proxy chose a route and a target"
+        );
+
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
@@ -238,12 +272,25 @@ impl Connection {
             status: Cell::new(None),
             outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
         });
+        if let Some(failure) = planned.lookup_failure() {
+            return Err(exchange.refuse_unreadable(planned, &failure));
+        }
         self.remember(&exchange);
         let mut forward = Forward::to(planned.backend.clone());
         forward.key = key;
         forward.retries = retries;
         forward.exchange = Some(exchange);
+        forward.tally = self.tally_for(planned);
         Ok(Decision::Forward(forward))
+    }
+
+    /// Returns the tally for a call to `planned`, or `None` if it is not a call between services.
+    fn tally_for(&self, planned: &Planned) -> Option<Arc<Tally>> {
+        match &planned.sent {
+            Some(sent) => Some(sent.outcomes.tally.clone()),
+            None if self.role == Role::Inbound => Some(self.counters.outcomes.tally.clone()),
+            None => None,
+        }
     }
 
     /// Removes any identity that a request from outside the mesh claims. At an ingress gateway,
@@ -408,6 +455,17 @@ impl Connection {
                 intention.allows_connection(can_check_each_request)
             }
         };
+        if self.role == Role::Inbound {
+            tracing::debug!(
+                request = self.request_number.get(),
+                client = %self.addresses.client,
+                source = self.caller,
+                destination = virtual_host.service,
+                intention = intention.name,
+                is_allowed,
+                "the proxy checked the intention"
+            );
+        }
         self.counters.add_request(is_allowed);
         if is_allowed {
             self.was_allowed.set(true);
@@ -486,10 +544,10 @@ impl Handler for Connection {
         self: Rc<Self>,
         head: &'a mut Parts,
         client: ClientAddress<'_>,
-        _: Dispatch<'a>,
+        dispatch: Dispatch<'a>,
     ) -> MaybePending<'a> {
         let origin = client.resolve(&head.headers);
-        MaybePending::Ready(self.route(Some(head), origin))
+        MaybePending::Ready(self.route_request(head, origin, dispatch))
     }
 
     fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
@@ -499,9 +557,15 @@ impl Handler for Connection {
 
 impl TcpHandler for Connection {
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
+        let address = self.addresses.client;
         match self.route(None, client) {
             Ok(Decision::Forward(forward)) => Some(forward),
-            Ok(Decision::Respond(_)) | Err(_) => None,
+            Ok(Decision::Respond(_)) => None,
+            Err(refusal) => {
+                let reason = refusal.text();
+                tracing::debug!(client = %address, reason, "the proxy closed a connection");
+                None
+            }
         }
     }
 
@@ -511,6 +575,20 @@ impl TcpHandler for Connection {
 }
 
 impl OpenExchange {
+    /// Refuses a call whose target has no instance because the agent cannot read them. The balancer
+    /// would claim that the catalog has none, whereas `failure` has the true reason.
+    #[cold]
+    fn refuse_unreadable(&self, planned: &Planned, failure: &tribune_outcomes::Failure) -> Refusal {
+        let connection_counters = &self.connection.counters;
+        let sent = planned.sent.as_ref();
+        sent.map_or(&connection_counters.outcomes, |sent| &sent.outcomes)
+            .fail_lookup(failure);
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        self.fail(Failure::NoInstance);
+        self.answer(status, &mut HeaderMap::new(), &failure.error);
+        Refusal::new(status, &failure.error)
+    }
+
     fn revoke(&self) {
         self.is_revoked.set(true);
         if let Some(waker) = self.waker.take() {
@@ -537,8 +615,8 @@ impl Exchange for OpenExchange {
     /// Records that the client has disconnected while waiting for the response. If the client had
     /// waited for a long time, an outgoing call counts as a timeout.
     fn note_departure(&self, since_upload: Option<Duration>) {
-        self.outcome
-            .leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
+        let waited = since_upload.unwrap_or_else(|| self.began.elapsed());
+        self.outcome.leave(&self.connection.counters, waited);
     }
 
     fn note_trailers(&self, trailers: &HeaderMap) {
@@ -549,6 +627,8 @@ impl Exchange for OpenExchange {
 
     /// Called for a TCP connection, once it is known whether the instance has accepted it.
     fn note_acceptance(&self, is_accepted: bool) {
+        let client = self.connection.addresses.client;
+        tracing::debug!(%client, is_accepted, "the instance answered a TCP connection");
         if is_accepted {
             self.outcome.finish();
         } else {
@@ -594,12 +674,16 @@ impl Drop for OpenExchange {
         let is_unanswered = self.status.get().is_none();
         if self.connection.is_http && is_unanswered {
             let waited = self.began.elapsed();
-            self.outcome.leave(waited);
+            self.outcome.leave(&self.connection.counters, waited);
             // Abandoned requests count towards the latency too, because they tend to be the
             // slowest.
             if self.connection.role == Role::Inbound {
                 self.connection.counters.add_latency(waited);
             }
+        }
+        if !self.connection.is_http {
+            let client = self.connection.addresses.client;
+            tracing::debug!(%client, duration = ?self.began.elapsed(), "a TCP connection ended");
         }
         // Count the call as answered, unless it has already been counted.
         self.outcome.finish();

@@ -139,7 +139,7 @@ impl Handler for TracedSession {
         self: Rc<Self>,
         head: &'a mut Parts,
         address: ClientAddress<'_>,
-        _: Dispatch<'a>,
+        dispatch: Dispatch<'a>,
     ) -> MaybePending<'a> {
         let origin = address.resolve(&head.headers);
         // Only a trusted front proxy can report a client address other than its own.
@@ -153,7 +153,7 @@ impl Handler for TracedSession {
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
         let record = Record::begin(self.recorder.clone(), client, Some(&mut *head));
-        let mut decision = self.inner.clone().route(Some(head), origin);
+        let mut decision = self.inner.clone().route_request(head, origin, dispatch);
         match &mut decision {
             Ok(Decision::Forward(forward)) => {
                 // Each forwarded request has an exchange that observes its progress. Wrap it, so

@@ -172,6 +172,7 @@ impl Streams {
             is_running: first_request.resumes(),
             // The xDS protocol makes a client acknowledge every configuration (plan).
             confirms_plans: true,
+            answers_questions: false,
         };
         let mut session = Session::new(requests.protocol);
         // grpc-go starts to use a new route a moment before it has loaded the route's xDS cluster,
@@ -356,6 +357,10 @@ impl Stream<'_> {
                 self.health_check_at = Some(Instant::now() + LISTEN_DELAY);
             }
             _ => {}
+        }
+        if earlier_rejections != client.rejections {
+            self.subject
+                .report_rejection(client.rejections.iter().next());
         }
         if !earlier_rejections.is_empty() && client.rejections.is_empty() {
             tracing::info!(

@@ -24,6 +24,7 @@ use tribune_mesh_control::direct::{self, Readable};
 use tribune_mesh_control::updater::{self, ProxyRequest, Updates};
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_pki::{CertificateInfo, built_in};
+use tribune_reporting::{Cause, Failure};
 use tribune_sorted::SortedMap;
 use tribune_state::Caller;
 use tribune_xds::wire::Node;
@@ -349,6 +350,21 @@ impl Subject {
             let roster = &self.api.caches.mesh.roster;
             let fault = None;
             roster.confirm(subscription.inputs.plan_version(), fault);
+        }
+    }
+
+    /// Records that a mesh proxy has rejected a kind of resource with an error, or with `None`, that
+    /// it accepts everything again.
+    pub fn report_rejection(&self, rejection: Option<(&String, &String)>) {
+        if self.is_proxy()
+            && let Some(subscription) = self.subscriptions.get(&self.id)
+        {
+            let fault = rejection.map(|(kind, error)| {
+                let text = format!("Envoy has rejected its {kind}: {error}");
+                Failure::new(Cause::Unknown, &text)
+            });
+            let roster = &self.api.caches.mesh.roster;
+            roster.note_fault(subscription.inputs.plan_version(), fault);
         }
     }
 

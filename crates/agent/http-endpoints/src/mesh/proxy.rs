@@ -21,7 +21,7 @@ use tribune_cluster::{ClusterError, Signal};
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
-use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report};
+use tribune_mesh_model::stream::{FORMAT_WITH_QUESTIONS, HEARTBEAT_INTERVAL, Report};
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
 use tribune_mesh_rules::proxy_plan;
 use tribune_state::acl::Resource;
@@ -55,6 +55,7 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         next_caller: uses_default_token.then(|| default_token(&api)),
         is_running: call.params.has("running"),
         confirms_plans: format >= FORMAT_WITH_CONFIRMATIONS,
+        answers_questions: format >= FORMAT_WITH_QUESTIONS,
     };
     let updates = match call.params.find("service") {
         Some(json) => updater::of_described(api.mesh(), parse_sidecar(json)?, request).await?,
@@ -145,6 +146,8 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                 api.caches.mesh.roster.confirm(version, Some(&fault))
             }
             Report::Alive(version) => api.caches.mesh.roster.note_alive(version),
+            Report::Outcomes(report) => api.caches.mesh.record(&api.monitoring.outcomes, *report),
+            Report::Answer(answer) => api.caches.mesh.questions.deliver(answer),
         }
         Ok(())
     })

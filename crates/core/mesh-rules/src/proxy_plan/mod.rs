@@ -22,7 +22,7 @@ use self::builder::Builder;
 pub use self::defaults::{related_services, with_defaults};
 pub use self::direct::{DirectName, direct};
 pub use self::sidecar::{ClosedUpstream, check_upstream};
-pub use self::ways::{CallPath, Callee, callees};
+pub use self::ways::{CallPath, Callee, LiveRoute, callees, live_routes};
 
 /// Everything that is needed to compute a proxy's configuration, apart from the proxy's own
 /// registration.

@@ -12,7 +12,7 @@ use tribune_mesh_model::plan::{Listener, Plan, Role, Route, Site, SourceKind, Ta
 use tribune_ordering::Order as _;
 
 /// How a proxy's calls reach a service through one of its listeners.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct CallPath {
     pub port: u16,
     pub protocol: Protocol,
@@ -28,30 +28,44 @@ pub struct CallPath {
 }
 
 /// A route that a request can reach, because no earlier route for its host matches everything.
-struct LiveRoute<'a> {
-    listener: &'a Listener,
-    site: &'a Site,
+pub struct LiveRoute<'a> {
+    pub listener: &'a Listener,
+    pub site: &'a Site,
     route: &'a Route,
 }
 
 impl CallPath {
-    /// Finds the listener and the targets through which a proxy calls `service`. A route for
-    /// `service` itself is preferred. Otherwise, this uses a route for another service that sends
-    /// its traffic to `service`.
+    /// Returns the first of the paths that [`CallPath::all`] finds.
     pub fn find(plan: &Plan, service: &str) -> Option<CallPath> {
+        CallPath::all(plan, service).into_iter().next()
+    }
+
+    /// Returns a path for each listener through which a proxy calls `service`. These are the
+    /// listeners with a route for `service` itself. If there is none, they are those with a route
+    /// for another service that sends its traffic to `service`.
+    pub fn all(plan: &Plan, service: &str) -> Vec<CallPath> {
         let routes = live_routes(plan);
+        let mut leading_there: Vec<&LiveRoute<'_>> =
+            routes.iter().filter(|live| live.is_for(service)).collect();
+        if leading_there.is_empty() {
+            leading_there.extend(routes.iter().filter(|live| live.ends_at(plan, service)));
+        }
+        leading_there.dedup_by_key(|live| &live.listener.address);
+        leading_there
+            .into_iter()
+            .filter_map(|chosen| CallPath::along(plan, &routes, chosen, service))
+            .collect()
+    }
+
+    /// Builds the path to `service` that starts with `chosen`, which is one of the plan's `routes`.
+    fn along(
+        plan: &Plan,
+        routes: &[LiveRoute<'_>],
+        chosen: &LiveRoute<'_>,
+        service: &str,
+    ) -> Option<CallPath> {
         let is_wanted_service = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
-        let direct_route = routes
-            .iter()
-            .find(|live| live.route.service.eq_ignore_ascii_case(service));
-        let chosen = direct_route.or_else(|| {
-            routes.iter().find(|live| {
-                live.targets_by_split(plan)
-                    .flatten()
-                    .any(|target| is_wanted_service(&target))
-            })
-        })?;
-        let through = direct_route.is_none().then(|| chosen.route.service.clone());
+        let through = (!chosen.is_for(service)).then(|| chosen.route.service.clone());
 
         // The listener of the chosen route may have more routes for the same upstream, for example
         // for other HTTP paths. Include their targets too.
@@ -124,8 +138,22 @@ pub struct Callee<'a> {
 }
 
 impl<'a> LiveRoute<'a> {
+    /// True if the route's clients ask for `service`, wherever their calls are then sent.
+    fn is_for(&self, service: &str) -> bool {
+        self.route.service.eq_ignore_ascii_case(service)
+    }
+
+    /// True if one of the route's targets consists of instances of `service`.
+    fn ends_at(&self, plan: &'a Plan, service: &str) -> bool {
+        let mut targets = self.targets_by_split(plan).flatten();
+        targets.any(|target| target.source.name.eq_ignore_ascii_case(service))
+    }
+
     /// Returns the targets of each split that gets traffic, in failover order.
-    fn targets_by_split(&self, plan: &'a Plan) -> impl Iterator<Item = Vec<&'a Target>> + use<'a> {
+    pub fn targets_by_split(
+        &self,
+        plan: &'a Plan,
+    ) -> impl Iterator<Item = Vec<&'a Target>> + use<'a> {
         let splits = self.route.splits.iter().filter(|split| split.weight > 0);
         splits.map(|split| plan.targets_of(split).collect())
     }
@@ -133,7 +161,7 @@ impl<'a> LiveRoute<'a> {
 
 /// Returns the routes of the upstream and ingress listeners that a request can reach. A route is
 /// unreachable if an earlier route for the same host matches every request.
-fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
+pub fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
     let mut live = Vec::new();
     let is_outbound =
         |listener: &&Listener| listener.role == Role::Upstream || listener.role.is_ingress();

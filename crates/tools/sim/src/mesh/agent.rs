@@ -8,6 +8,7 @@ use tribune_mesh_control_core::{
     ProxyUpdater, ReadError, Reader, Reading, Renewal, Roster, Subject, Subscription,
     SubscriptionId, Topic,
 };
+use tribune_mesh_model::outcomes::Cause;
 use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{Denial, Resource};
@@ -234,7 +235,7 @@ pub fn read(world: &mut World, id: StreamId, subscription: SubscriptionId) {
 fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Reading, ReadError> {
     if world.now() < world.servers_cut_until {
         return Err(ReadError {
-            is_denial: false,
+            cause: Cause::Unknown,
             text: "No known Consul servers".to_owned(),
         });
     }
@@ -254,7 +255,7 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
             permissions?;
             if source.datacenter == WEST && world.west_cut.contains(&world.now()) {
                 return Err(ReadError {
-                    is_denial: false,
+                    cause: Cause::Unknown,
                     text: "No cluster leader".to_owned(),
                 });
             }
@@ -268,7 +269,7 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
             };
             Reading::Instances {
                 instances,
-                is_hidden: false,
+                hidden_by: None,
                 rank: FailoverRank::Normal,
                 has_leader: true,
             }
@@ -302,12 +303,13 @@ fn certificate(
         trust_domain: String::new(),
         roots: String::new(),
     };
-    Ok(Reading::Certificate { certificate, end_s })
+    Ok(Reading::Certificate {
+        certificate,
+        end_s,
+        renewal_error: None,
+    })
 }
 
 fn denied(denial: Denial) -> ReadError {
-    ReadError {
-        is_denial: true,
-        text: denial.to_string(),
-    }
+    ReadError::denied(&denial)
 }

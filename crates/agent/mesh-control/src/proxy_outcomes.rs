@@ -1,0 +1,78 @@
+//! Records what is wrong with this agent's proxies, as one `ProxyUpdates` activity for each.
+//!
+//! Only a proxy that fails has an activity. Like every job, it becomes a problem after five
+//! seconds, so a proxy that is starting or restarting raises no alarm.
+
+use std::collections::BTreeMap;
+
+use tribune_local_services::Local;
+use tribune_mesh_control_core::{DESCRIBED_ID_START, ProxyFailure};
+use tribune_reporting::{Activity, Failure, Outcomes, Part, Tracker};
+use tribune_state::catalog::CheckStatus;
+
+pub(crate) struct ProxyTrackers {
+    outcomes: Outcomes,
+    failing: BTreeMap<Activity, FailingProxy>,
+}
+
+struct FailingProxy {
+    tracker: Tracker,
+    failure: Failure,
+}
+
+impl ProxyTrackers {
+    pub fn new(outcomes: Outcomes) -> ProxyTrackers {
+        ProxyTrackers {
+            outcomes,
+            failing: BTreeMap::new(),
+        }
+    }
+
+    /// Records these failures, by proxy id. All other proxies count as working.
+    pub fn replace(&mut self, failures: BTreeMap<String, ProxyFailure>) {
+        let mut earlier = std::mem::take(&mut self.failing);
+        for (id, proxy) in failures {
+            // A proxy without a registration has no id, and goes by the name of its service.
+            let name = if is_described(&id) {
+                &proxy.service
+            } else {
+                &id
+            };
+            let activity = Activity::of(Part::ProxyUpdates)
+                .for_service(&proxy.service)
+                .named(name);
+            let failure = proxy.failure;
+            let tracker = match earlier.remove(&activity) {
+                Some(known) if known.failure == failure => known.tracker,
+                _ => {
+                    let tracker = self.outcomes.tracker(activity.clone());
+                    tracker.failed(failure.cause.clone(), &failure.error);
+                    tracker
+                }
+            };
+            self.failing
+                .insert(activity, FailingProxy { tracker, failure });
+        }
+    }
+}
+
+/// True if the proxy is meant to be running, so that its failure is a problem.
+pub(crate) fn is_expected_to_run(local: &Local, id: &str, proxy: &ProxyFailure) -> bool {
+    if is_described(id) {
+        return proxy.is_connected;
+    }
+    local.service(id).is_some()
+}
+
+/// True if a check of the proxy is critical. Callers then avoid the proxy, and the check already
+/// shows that it has stopped, or is in maintenance.
+pub(crate) fn is_out_of_service(local: &Local, id: &str) -> bool {
+    let checks = local.checks();
+    checks
+        .values()
+        .any(|check| check.service_id.as_str() == id && check.status == CheckStatus::Critical)
+}
+
+fn is_described(id: &str) -> bool {
+    id.starts_with(DESCRIBED_ID_START)
+}
