@@ -185,7 +185,8 @@ paths:
           in: query
           description: >-
             The newest version of the stream's format that the proxy understands. The current
-            version is 3, in which the proxy confirms each configuration with a report.
+            version is 4. From version 3, the proxy confirms each configuration with a report, and
+            from version 4, it answers questions.
           schema:
             type: integer
             minimum: 0
@@ -270,8 +271,274 @@ paths:
           $ref: '#/components/responses/ServerError'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/node/connection/{node}:
+    get:
+      tags: [Mesh traffic and proxies]
+      operationId: inspectProxyConnection
+      summary: Read how a proxy reaches a service
+      description: |
+        Asks a running proxy which listeners and instances it has for a service, and how its calls
+        of the last minute have ended. `tribune why connection` uses this endpoint.
+
+        You can send the request to any agent in the node's datacenter. The token needs read access
+        to the node, to the proxy and to the destination.
+      parameters:
+        - name: node
+          in: path
+          required: true
+          description: The name of the proxy's node.
+          schema:
+            type: string
+        - name: name
+          in: query
+          description: >-
+            The name of the node, if the path has none. Use it for a name that cannot be
+            part of a path.
+          schema:
+            type: string
+        - name: service-id
+          in: query
+          required: true
+          description: The ID of the sidecar or ingress gateway.
+          schema:
+            type: string
+        - name: destination
+          in: query
+          required: true
+          description: The service that the proxy calls.
+          schema:
+            type: string
+      responses:
+        '200':
+          description: What the proxy and its agent know.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ProxyInspection'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          description: The catalog has no such node or proxy.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '502':
+          description: The node's agent has failed. Start it first.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          description: The node's agent did not answer within 10 seconds.
+          content:
+            text/plain:
+              schema:
+                type: string
+    post:
+      tags: [Mesh traffic and proxies]
+      operationId: probeProxyConnection
+      summary: Send a probe from a proxy to a service
+      description: |
+        Works like `GET`, and also has the proxy send a probe along the path of a real call. The
+        probe opens and closes a connection to the destination's application, and sends it no data.
+
+        The token needs write access to the proxy, and read access to the node and the destination.
+      parameters:
+        - name: node
+          in: path
+          required: true
+          description: The name of the proxy's node.
+          schema:
+            type: string
+        - name: name
+          in: query
+          description: >-
+            The name of the node, if the path has none. Use it for a name that cannot be
+            part of a path.
+          schema:
+            type: string
+        - name: service-id
+          in: query
+          required: true
+          description: The ID of the sidecar or ingress gateway.
+          schema:
+            type: string
+        - name: destination
+          in: query
+          required: true
+          description: The service that the proxy calls.
+          schema:
+            type: string
+      responses:
+        '200':
+          description: What the proxy and its agent know.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ProxyInspection'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          description: The catalog has no such node or proxy.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '502':
+          description: The node's agent has failed. Start it first.
+          content:
+            text/plain:
+              schema:
+                type: string
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          description: The node's agent did not answer within 10 seconds.
+          content:
+            text/plain:
+              schema:
+                type: string
 components:
   schemas:
+    ProxyInspection:
+      type: object
+      description: What an agent knows about one proxy's calls to one service.
+      properties:
+        Contact:
+          type: string
+          enum: [answered, silent, not-connected, unsupported]
+          description: Whether the proxy has answered. Envoy and older versions are `unsupported`.
+        Failure:
+          $ref: '#/components/schemas/ProxyFailure'
+          description: What is wrong with the proxy, which need not affect these calls.
+        Hidden:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxyHiddenInstances'
+          description: The destination's instances that the proxy's token may not read.
+        Upstreams:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxyUpstreamState'
+          description: The proxy's listeners that lead to the service.
+    ProxyFailure:
+      type: object
+      description: A failure, as a proxy or its agent has observed it.
+      properties:
+        Cause:
+          type: object
+          description: >-
+            The cause. Its field `Code` names it, and is `unknown` if it was not observed.
+        Error:
+          type: string
+          description: The error, for people to read.
+    ProxyHiddenInstances:
+      type: object
+      description: Instances that a proxy's token may not read.
+      properties:
+        Service:
+          type: string
+          description: The service of the instances.
+        Datacenter:
+          type: string
+          description: The datacenter of the instances.
+        Failure:
+          $ref: '#/components/schemas/ProxyFailure'
+          description: Why the token cannot read them.
+    ProxyUpstreamState:
+      type: object
+      description: One listener through which a proxy calls the service.
+      properties:
+        Port:
+          type: integer
+          minimum: 0
+          description: The port of the listener.
+        ListenerFailure:
+          $ref: '#/components/schemas/ProxyFailure'
+          description: Why clients cannot connect to the listener.
+        Targets:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxyTargetState'
+          description: The groups of instances to which the listener sends calls.
+    ProxyTargetState:
+      type: object
+      description: A group of instances to which a listener sends calls.
+      properties:
+        Service:
+          type: string
+          description: The service of the instances.
+        Datacenter:
+          type: string
+          description: The datacenter of the instances.
+        ServerName:
+          type: string
+          description: The start of the TLS server name, which tells subsets apart.
+        InUse:
+          type: boolean
+          description: False if the target gets calls only after a failover.
+        Instances:
+          type: integer
+          minimum: 0
+          description: The number of healthy instances that the proxy knows.
+        LookupFailure:
+          $ref: '#/components/schemas/ProxyFailure'
+          description: Why the agent could not read the instances.
+        Calls:
+          $ref: '#/components/schemas/ProxyRecentCalls'
+          description: How the real calls have ended.
+        Probe:
+          type: array
+          items:
+            $ref: '#/components/schemas/ProxyProbeStep'
+          description: The steps of the probe, up to the first one that failed.
+    ProxyRecentCalls:
+      type: object
+      description: The real calls to one target.
+      properties:
+        Minute:
+          type: object
+          description: The `Attempts` and `Failures` of the last minute.
+        LastFailure:
+          type: object
+          description: The last `Failure` of the last minute, and its age in `AgeMs`.
+        FailuresInARow:
+          type: integer
+          minimum: 0
+          description: How many calls have failed since the last one that succeeded.
+        Failing:
+          type: boolean
+          description: True if the failures have lasted long enough to be a problem.
+    ProxyProbeStep:
+      type: object
+      description: One step of a probe.
+      properties:
+        Stage:
+          type: string
+          enum: [listener, instance, name, tcp, tls, intention, application]
+          description: What was tested.
+        Result:
+          type: string
+          enum: [passed, failed, not-tested]
+          description: How the test ended.
+        Detail:
+          type: string
+          description: What happened, for people to read.
     MeshTraffic:
       type: object
       description: The calls between the services of the mesh.
@@ -630,6 +897,15 @@ components:
         Unavailable:
           $ref: '#/components/schemas/ProxyInstanceSource'
           description: A group of instances that the agent cannot fetch at the moment.
+        Unreadable:
+          type: object
+          description: >-
+            Takes the place of `Unavailable` from version 4 of the format. It has the `source` of
+            the instances, and the `failure` that keeps the agent from reading them.
+        Question:
+          type: object
+          description: >-
+            Asks how the proxy reaches a service. The proxy replies with the report `Answer`.
         Revoked:
           $ref: '#/components/schemas/ProxyRevocation'
           description: >-
@@ -738,6 +1014,14 @@ components:
           description: >-
             A heartbeat, with the version of the current configuration. After the first
             heartbeat, the agent expects one every three seconds.
+        Outcomes:
+          type: object
+          description: >-
+            The proxy's own fault, and how its latest calls have ended, in an internal structure.
+            The version of its configuration identifies the proxy, so it needs no valid token.
+        Answer:
+          type: object
+          description: The reply to the update `Question`, in an internal structure.
         Traffic:
           $ref: '#/components/schemas/ProxyTrafficReport'
           description: The calls since the last report.

@@ -61,6 +61,17 @@ impl Agent {
         Ok(self.runtime.block_on(request)?)
     }
 
+    /// Sends a POST request without a body, and decodes the response.
+    pub fn post<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        name: &str,
+        params: Params<'_>,
+    ) -> Result<T, RequestError> {
+        let request = raw::send_with(&self.client, "POST", (route, name), params, &Value::Null);
+        Ok(decode::answer(&self.runtime.block_on(request)?)?)
+    }
+
     /// Like [`Agent::get`], but returns `None` for the status 404.
     pub fn find<T: DeserializeOwned>(
         &self,

@@ -6,14 +6,16 @@ use std::fmt::Display;
 use serde::de::DeserializeOwned;
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_api::service::panic_threshold::is_maintenance;
+use tribune_cli_base::output::shell_word;
 use tribune_cli_base::{Failure, failed};
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::entry::Entry;
+use tribune_mesh_model::plan::Target;
 use tribune_mesh_model::stream::{NOTE_START, XdsClient};
 use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::proxy_plan::PlanInputs;
 
-use super::{PROBES_MAX, StepError};
+use super::step::{PROXIES_MAX, StepError};
 use crate::Agent;
 use crate::agent::Params;
 
@@ -34,29 +36,49 @@ const KINDS: [&str; 8] = [
 pub(super) struct Catalog {
     pub agent: Agent,
     pub entries: EntryTables,
+    /// The datacenter of the calling service.
     datacenter: String,
+    /// True if the cluster has more than one datacenter, so that a command must name one.
+    is_federated: bool,
 }
 
 impl Catalog {
     /// Reads the configuration entries. Without `datacenter`, the agent's own is assumed.
-    pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, StepError> {
-        let mut catalog = Catalog {
-            agent,
-            entries: EntryTables::default(),
-            datacenter: String::new(),
-        };
-        catalog.datacenter = match datacenter {
+    pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, Failure> {
+        const DATACENTERS: &str = "/v1/catalog/datacenters";
+        let datacenters: Vec<String> = agent
+            .get(DATACENTERS, "", &[])
+            .map_err(request_failure(DATACENTERS, ""))?;
+        let is_federated = datacenters.len() > 1;
+        let datacenter = match datacenter {
             Some(name) => name.to_lowercase(),
-            None => own_datacenter(catalog.get("/v1/catalog/datacenters", "", &[])?)?,
+            None => own_datacenter(datacenters)?,
         };
-        for kind in KINDS {
-            for Opaque(json) in catalog.get::<Vec<Opaque>>("/v1/config/", kind, &[])? {
-                let (entry, _) =
-                    Entry::decode_as(kind, &json).map_err(read_failure("/v1/config/", kind))?;
-                catalog.entries.put(entry.to_row());
-            }
-        }
-        Ok(catalog)
+        Ok(Catalog {
+            entries: read_entries(&agent)?,
+            agent,
+            datacenter,
+            is_federated,
+        })
+    }
+
+    pub fn datacenter(&self) -> &str {
+        &self.datacenter
+    }
+
+    /// Formats a command about something in `datacenter`, so that it works on any machine of the
+    /// cluster. `words` are its other flags and its arguments.
+    pub fn command(&self, name: &str, datacenter: &str, words: &[&str]) -> String {
+        command_line(name, self.is_federated.then_some(datacenter), words)
+    }
+
+    /// Returns the message for a service without a sidecar. The sentence begins with `subject`.
+    pub fn no_sidecar(&self, subject: impl Display, service: &str, datacenter: &str) -> String {
+        let command = self.command("why service", datacenter, &[service]);
+        format!(
+            "{subject} has no sidecar that your token may read: add connect.sidecar_service, or \
+             see `{command}`"
+        )
     }
 
     /// Sends a GET request to the agent's HTTP API, and decodes the response. A response of 404 or
@@ -136,9 +158,9 @@ impl Catalog {
             lines.any(|line| line.starts_with(NOTE_START))
         };
         let (reporting, others): (Vec<_>, Vec<_>) = proxies.iter().partition(reports_state);
-        let asked = reporting.into_iter().chain(others).take(PROBES_MAX);
+        let asked = reporting.into_iter().chain(others).take(PROXIES_MAX);
         asked.flat_map(move |proxy| {
-            let name = format!("{} on {}", proxy.service.id, proxy.node.node);
+            let name = proxy_name(proxy);
             let clients = self.xds_clients(proxy).into_iter();
             clients.map(move |client| (name.clone(), client))
         })
@@ -160,27 +182,59 @@ impl Catalog {
     }
 }
 
+fn read_entries(agent: &Agent) -> Result<EntryTables, Failure> {
+    const ROUTE: &str = "/v1/config/";
+    let mut entries = EntryTables::default();
+    for kind in KINDS {
+        let listed = agent
+            .find::<Option<Vec<Opaque>>>(ROUTE, kind, &[])
+            .map_err(request_failure(ROUTE, kind))?;
+        for Opaque(json) in listed.flatten().unwrap_or_default() {
+            let (entry, _unknown_keys) =
+                Entry::decode_as(kind, &json).map_err(request_failure(ROUTE, kind))?;
+            entries.put(entry.to_row());
+        }
+    }
+    Ok(entries)
+}
+
 /// Picks the agent's own datacenter, which comes first in the catalog's list.
-fn own_datacenter(datacenters: Vec<String>) -> Result<String, StepError> {
+fn own_datacenter(datacenters: Vec<String>) -> Result<String, Failure> {
     let first = datacenters.into_iter().next();
-    first.ok_or_else(|| {
-        StepError::Unknown(Failure::text(
-            "The agent lists no datacenter: pass -datacenter",
-        ))
-    })
+    first.ok_or_else(|| Failure::text("The agent lists no datacenter: pass -datacenter"))
+}
+
+/// Formats a command for a shell, with the flag `-datacenter` if a datacenter is given.
+pub(super) fn command_line(name: &str, datacenter: Option<&str>, words: &[&str]) -> String {
+    let mut parts = vec![format!("tribune {name}")];
+    parts.extend(datacenter.map(|name| format!("-datacenter={}", shell_word(name))));
+    parts.extend(words.iter().map(|word| shell_word(word)));
+    parts.join(" ")
 }
 
 /// Returns a function for `map_err` that reports a failed read of a route.
-pub(super) fn read_failure<E: Display>(route: &str, name: &str) -> impl Fn(E) -> StepError {
-    move |error| StepError::Unknown(failed(&format!("Error reading {route}{name}"))(error))
+fn request_failure<E: Display>(route: &str, name: &str) -> impl Fn(E) -> Failure {
+    failed(format!("Error reading {route}{name}"))
 }
 
-/// Returns the message for a service without a sidecar. The sentence begins with `subject`.
-pub(super) fn no_sidecar(subject: impl Display, service: &str) -> String {
-    format!(
-        "{subject} has no sidecar that your token may read: add connect.sidecar_service, or see \
- `why service {service}`"
-    )
+/// Like `request_failure`, for a step, which then cannot tell whether the call works.
+pub(super) fn read_failure<E: Display>(route: &str, name: &str) -> impl Fn(E) -> StepError {
+    move |error| StepError::Unknown(request_failure(route, name)(error))
+}
+
+/// Returns a proxy's name for messages, such as `web-proxy on n1`.
+pub(super) fn proxy_name(proxy: &CheckServiceNode) -> String {
+    format!("{} on {}", proxy.service.id, proxy.node.node)
+}
+
+/// Returns a target's name for messages, such as `db (v2) in dc1`.
+pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {
+    let subset = if subset.is_empty() {
+        String::new()
+    } else {
+        format!(" ({subset})")
+    };
+    format!("{}{subset} in {}", source.name, source.datacenter)
 }
 
 /// Returns the first critical check of an instance. With `only_passing`, a warning counts too.
@@ -256,6 +310,14 @@ mod tests {
     #[test]
     fn an_empty_list_of_datacenters_is_an_error() {
         assert!(own_datacenter(Vec::new()).is_err());
+    }
+
+    #[test]
+    fn a_suggested_command_names_its_datacenter_and_survives_a_shell() {
+        assert_eq!(
+            command_line("why service", Some("east"), &["my db"]),
+            "tribune why service -datacenter=east 'my db'"
+        );
     }
 
     #[test]

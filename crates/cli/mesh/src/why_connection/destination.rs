@@ -24,9 +24,17 @@ use tribune_mesh_rules::proxy_plan::CallPath;
 use tribune_mesh_rules::warnings;
 use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
 
-use super::catalog::{Catalog, fault, no_sidecar};
-use super::{PROBES_MAX, PassedStep, StepError};
+use super::catalog::{Catalog, fault, target_name};
+use super::proxies::SourceProxies;
+use super::step::{PROXIES_MAX, PassedStep, StepError};
 use crate::agent::RequestError;
+
+/// What the steps read from: the cluster's catalog, and the answers of the source's proxies.
+#[derive(Clone, Copy)]
+pub(super) struct Evidence<'a> {
+    pub catalog: &'a Catalog,
+    pub proxies: &'a SourceProxies,
+}
 
 /// A target to which the mesh routes the call, with the healthy proxies in front of its instances.
 pub(super) struct Callee<'a> {
@@ -46,13 +54,17 @@ struct Choice<'a> {
     /// it ("drained" it). A sidecar also counts as one if its service instance is missing from the
     /// catalog.
     is_last_resort: bool,
+    /// The healthy instances that the source's proxies know, but this command's token cannot read.
+    hidden_count: usize,
 }
 
 impl Choice<'_> {
     /// Says how many proxies get the traffic, and why.
     fn summary(&self) -> String {
-        let count = self.callee.healthy.len();
-        let state = if self.is_last_resort {
+        let count = self.callee.healthy.len() + self.hidden_count;
+        let state = if self.hidden_count > 0 {
+            "healthy, which only the sidecar's token may read,"
+        } else if self.is_last_resort {
             "drained, as a last resort,"
         } else {
             "healthy"
@@ -75,6 +87,9 @@ enum TargetState {
     /// The servers of the target's datacenter do not answer, and the string holds the error.
     /// Proxies keep using the target's last known instances.
     Unconfirmed(String),
+    /// This command's token sees no proxy of the target, or is refused. The string says so. The
+    /// source's proxies have their own tokens, and may see more.
+    Invisible(String),
     /// The service instances of this failover target cannot receive calls. The string says why.
     Failing(String),
 }
@@ -83,15 +98,16 @@ enum TargetState {
 /// can divide the traffic among several services or subsets, so the result has one entry for each
 /// of those.
 pub(super) fn find<'a>(
-    catalog: &Catalog,
+    evidence: Evidence<'_>,
     destination: &str,
     call_path: &'a CallPath,
 ) -> Result<PassedStep<Vec<Callee<'a>>>, StepError> {
+    let catalog = evidence.catalog;
     let mut callees = Vec::new();
     let mut summaries = Vec::new();
     let mut notes = Vec::new();
     for failover in &call_path.choices {
-        let choice = choose(catalog, destination, failover)?;
+        let choice = choose(evidence, destination, failover)?;
         summaries.push(choice.summary());
         let callee = choice.callee;
         notes.append(
@@ -109,7 +125,7 @@ pub(super) fn find<'a>(
 /// Determines which target in `failover` receives the calls. It ranks the targets by
 /// [`FailoverRank`], as the agents of the calling proxies do.
 fn choose<'a>(
-    catalog: &Catalog,
+    Evidence { catalog, proxies }: Evidence<'_>,
     destination: &str,
     failover: &'a [Target],
 ) -> Result<Choice<'a>, StepError> {
@@ -121,6 +137,7 @@ fn choose<'a>(
             callee: Callee { target, healthy },
             is_first: position == 0,
             is_last_resort: false,
+            hidden_count: 0,
         };
         match target_state(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
@@ -134,7 +151,13 @@ fn choose<'a>(
                 first_unconfirmed.get_or_insert(target);
                 faults.push(why);
             }
-            TargetState::Failing(why) => faults.push(why),
+            TargetState::Invisible(_) if proxies.instances_of(target) > 0 => {
+                return Ok(Choice {
+                    hidden_count: proxies.instances_of(target),
+                    ..choice(Vec::new())
+                });
+            }
+            TargetState::Invisible(why) | TargetState::Failing(why) => faults.push(why),
         }
     }
     if let Some(choice) = first_last_resort {
@@ -165,10 +188,11 @@ fn choose<'a>(
 fn target_state(catalog: &Catalog, target: &Target) -> TargetState {
     read_target_state(catalog, target).unwrap_or_else(|error| {
         let why = format!("{}: {error}", target_name(target));
-        match error {
+        match &error {
             RequestError::Failed(cause) if cause.kind() == ErrorKind::Unavailable => {
                 TargetState::Unconfirmed(why)
             }
+            _ if error.status() == Some(403) => TargetState::Invisible(why),
             _ => TargetState::Failing(why),
         }
     })
@@ -180,9 +204,12 @@ fn read_target_state(catalog: &Catalog, target: &Target) -> Result<TargetState, 
     let proxies = read_proxies(catalog, target, &filter)?;
     let usable = service_health::usable(&proxies, only_passing);
     if usable.is_empty() {
-        return Ok(TargetState::Failing(why_no_sidecar(
-            catalog, target, &proxies,
-        )));
+        let why = why_no_sidecar(catalog, target, &proxies);
+        return Ok(if proxies.is_empty() {
+            TargetState::Invisible(why)
+        } else {
+            TargetState::Failing(why)
+        });
     }
     // A terminating gateway is of use only if a healthy service instance is behind it, so read
     // those instances too. `filter` limits them to the service subset that the call is routed to.
@@ -275,7 +302,9 @@ fn why_no_sidecar(catalog: &Catalog, target: &Target, proxies: &[CheckServiceNod
         Some(first) => catalog
             .rejection(proxies)
             .unwrap_or(format!("{name} has no healthy sidecar: {}", fault(first))),
-        None if source.filter.is_empty() => no_sidecar(&name, &source.name),
+        None if source.filter.is_empty() => {
+            catalog.no_sidecar(&name, &source.name, &source.datacenter)
+        }
         None => format!("no sidecar of {name} matches {}", source.filter),
     }
 }
@@ -322,14 +351,14 @@ pub(super) fn verify(
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
     let caller_proxies = callers
         .iter()
-        .take(PROBES_MAX)
+        .take(PROXIES_MAX)
         .map(|proxy| (proxy, Side::Caller));
     let callee_proxies = callees.iter().flat_map(|callee| {
         let side = Side::Callee(callee.target);
         callee
             .healthy
             .iter()
-            .take(PROBES_MAX)
+            .take(PROXIES_MAX)
             .map(move |proxy| (proxy, side))
     });
     let mut valid = 0;
@@ -394,7 +423,7 @@ pub(super) fn dead_application(
             && matches!(catalog.agent.runtime.block_on(probe), Probe::Closed)
     };
     let CheckServiceNode { node, service, .. } = callees.iter().find_map(|callee| {
-        let mut proxies = callee.healthy.iter().take(PROBES_MAX);
+        let mut proxies = callee.healthy.iter().take(PROXIES_MAX);
         proxies.find(|proxy| is_dead(called_service(callee.target), proxy))
     })?;
     Some(format!(
@@ -416,15 +445,6 @@ fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> Stri
 /// Returns the name of the service whose instances make up `target`.
 fn called_service(target: &Target) -> &str {
     &target.source.name
-}
-
-pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {
-    let subset = if subset.is_empty() {
-        String::new()
-    } else {
-        format!(" ({subset})")
-    };
-    format!("{}{subset} in {}", source.name, source.datacenter)
 }
 
 #[cfg(test)]
@@ -468,7 +488,8 @@ mod tests {
                 Choice {
                     callee,
                     is_first,
-                    is_last_resort
+                    is_last_resort,
+                    hidden_count: 0,
                 }
                 .summary(),
                 expected

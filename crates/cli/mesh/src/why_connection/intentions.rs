@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_cli_base::output::shell_word;
 use tribune_mesh_model::codec::{Lenient, Opaque};
 use tribune_mesh_model::entry::{Entry, ServiceIntentions};
 use tribune_mesh_model::intention::{ApiIntention, Verdict};
@@ -12,9 +13,9 @@ use tribune_mesh_model::{EntryTables, Registration, WILDCARD, kind};
 use tribune_mesh_rules::intention::{Call, Intention, Policy};
 use tribune_mesh_rules::proxy_plan::{self, PlanInputs};
 
-use super::catalog::{Catalog, read_failure};
+use super::catalog::{Catalog, command_line, read_failure};
 use super::destination::Callee;
-use super::{PassedStep, StepError};
+use super::step::{PassedStep, StepError};
 use crate::intention::CheckResponse;
 
 /// Fails unless the service `source` may call each of `callees`, the services that its call is
@@ -74,9 +75,11 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
     }
     let verdict = matching.map_or(Verdict::of(allowed), |intention| intention.verdict());
     if verdict == Verdict::Deny {
-        return Err(StepError::Broken(format!(
-            "{note}; to allow it: tribune intention create -replace {source} {service}"
-        )));
+        // Intentions are the same in all datacenters.
+        let any_datacenter = None;
+        let words = ["-replace", source, service];
+        let command = command_line("intention create", any_datacenter, &words);
+        return Err(StepError::Broken(format!("{note}; to allow it: {command}")));
     }
     let wildcard_services = [service.to_owned()];
     // Computing the proxies' configuration needs the default intention policy, which we have not
@@ -92,7 +95,8 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
     Ok(match verdict {
         Verdict::ByRequest => format!(
             "{note} decides on each request; see `tribune config read \
-             -kind=service-intentions -name={service}`"
+             -kind=service-intentions -name={}`",
+            shell_word(service)
         ),
         _ => note,
     })

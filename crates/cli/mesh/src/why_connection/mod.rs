@@ -1,25 +1,34 @@
-//! `why connection`: follows a call from one service to another, up to the first thing that fails.
-//! Consul has no such command.
+//! `why connection`: explains whether one service can call another. Consul has no such command.
 //!
-//! Each step checks one thing, adds a line to the `Report`, and hands its result to the next step.
-//! *Callers* are the sidecars of the source, and *callees* are the proxies that receive the call.
+//! The command looks at a call in two ways, and shows both:
+//! - What *should* happen. `source`, `destination` and `intentions` follow each upstream through
+//!   the catalog and the configuration, with the code that the agents use to configure proxies.
+//! - What *does* happen. `proxies` asks the source's proxies what they really have, and has them
+//!   send probes. `calls` collects how real calls have ended.
 //!
-//! Invariant: it computes the plans of both proxies, meaning their listeners, routes and targets,
-//! with the same code as their agents.
+//! Invariant: the command never says that a service can call another while those calls fail.
 
+mod calls;
 mod catalog;
 mod destination;
 mod intentions;
+mod proxies;
+mod report;
 mod source;
+mod step;
 
-use serde::Serialize;
 use tribune_api::health::CheckServiceNode;
-use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::proxy_plan::CallPath;
 
-use self::catalog::{Catalog, no_sidecar};
+use self::calls::ObservedCalls;
+use self::catalog::Catalog;
+use self::destination::Evidence;
+use self::proxies::SourceProxies;
+use self::report::Report;
+use self::step::StepError;
 use crate::Agent;
 
 pub const COMMAND: Command = Command {
@@ -28,146 +37,198 @@ pub const COMMAND: Command = Command {
     arguments: "[options] SOURCE DESTINATION",
     help: "
 Checks each step of a call through the mesh: the upstream, the discovery
-chain, the healthy sidecars, their certificates and the intention. The command
-stops at the first step that fails, and exits with 2.
+chain, the healthy sidecars, their certificates and the intention. It also asks
+the sidecars of SOURCE what they really have, and how their calls have ended.
+The command exits with 2 if a step fails, or if real calls are failing.
 
     $ {program} why connection web db
+
+With -try, the sidecars also send a probe along the path of a real call. The
+probe opens and closes a TCP connection to the application, and sends it no
+data. This needs service:write on SOURCE.
+
+    $ {program} why connection -try web db
 
 If the calling service, SOURCE, has no sidecar, the first step fails, but the
 command still checks the rest. It then shows whether a load balancer could
 make the call, since one with mesh_service set to SOURCE needs no sidecar.
 ",
-    flags: &[FORMAT_FLAG],
+    flags: &[
+        FORMAT_FLAG,
+        Flag::bool(
+            "try",
+            "Send a probe from the source's sidecars to the destination's application.",
+        ),
+    ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };
 
-/// How many proxies are probed at most, for the calling service and for each service or subset to
-/// which the call is routed.
-const PROBES_MAX: usize = 3;
 /// The exit code if a step has found a fault.
 const EXIT_BROKEN: u8 = 2;
-
-/// Why the diagnosis stops at a step.
-enum StepError {
-    /// The step has found a fault that breaks the call. The string describes the fault.
-    Broken(String),
-    /// The command cannot tell whether the call works, for example because a request has failed.
-    Unknown(Failure),
-}
-
-/// The outcome of a step that finds no fault. `result` is the input for the later steps, and
-/// `detail` is the text to show to the user.
-struct PassedStep<T> {
-    result: T,
-    detail: String,
-}
-
-#[derive(Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Report {
-    steps: Vec<Step>,
-    /// The name of the last failed step in `steps`, or an empty string if all have passed.
-    broken: &'static str,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Step {
-    name: &'static str,
-    #[serde(rename = "OK")]
-    is_ok: bool,
-    detail: String,
-}
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [source, destination] = &*flags.words else {
         return Err(Failure::with_usage("Name the source and the destination"));
     };
-    let as_json = wants_json(flags)?;
-    let agent = Agent::new(console, flags)?;
-    let mut report = Report::default();
     let call = Call {
         source,
         destination,
     };
-    let outcome = Catalog::read(agent, flags.given("datacenter"))
-        .and_then(|catalog| walk(&catalog, call, &mut report));
-    let has_failed_step = !report.broken.is_empty();
-    let verdict = match outcome {
-        // All checks have passed, except that the calling service has no sidecar. A load balancer
-        // needs no sidecar, so it could still call the destination.
-        Ok(()) if has_failed_step => {
-            format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
-        }
-        Ok(()) => format!("{source} can call {destination}"),
-        Err(StepError::Broken(_)) => format!("Broken: {}", report.broken),
-        Err(StepError::Unknown(failure)) => return Err(failure),
-    };
-    let rows: Vec<_> = report.steps.iter().map(Step::row).collect();
-    let verdict = tribune_api::visible::line(&verdict);
-    let text = format!("{}\n{verdict}\n", table(&rows));
+    let as_json = wants_json(flags)?;
+    let catalog = Catalog::read(Agent::new(console, flags)?, flags.given("datacenter"))?;
+
+    let (report, verdict) = diagnose(&catalog, call, flags.bool("try"))?;
+    let text = report.to_text(&verdict);
     show(console, as_json, &serde_json::json!(report), |_| text);
-    if has_failed_step {
+    if report.is_broken() {
         Err(Failure::code(EXIT_BROKEN))
     } else {
         Ok(())
     }
 }
 
-/// Checks, one after another, everything that a call between two services depends on, starting with
-/// the caller's upstream. Records each result in `report`.
+/// Returns the report, and the sentence that sums it up.
 ///
-/// An error means that the checks stopped early. `Ok` means that they reached the end, which they
-/// can do after one failed step: the source's missing sidecar.
-fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), StepError> {
-    let upstream_step = match source::find(catalog, call) {
-        Ok(None) => return walk_without_sidecar(catalog, call, report),
-        Ok(Some(passed)) => Ok(passed),
-        Err(error) => Err(error),
+/// # Errors
+/// If the command cannot tell whether the call works.
+fn diagnose(
+    catalog: &Catalog,
+    call: Call<'_>,
+    sends_probes: bool,
+) -> Result<(Report, String), Failure> {
+    let activities = calls::read_activities(catalog, call);
+    let troubled_nodes = calls::troubled_nodes(&activities, call);
+    let proxies = SourceProxies::ask(catalog, call, &troubled_nodes, sends_probes)?;
+    let observed = ObservedCalls::collect(catalog, call, &proxies, &activities);
+
+    let mut report = Report::default();
+    let evidence = Evidence {
+        catalog,
+        proxies: &proxies,
     };
-    let caller = report.add("upstream", upstream_step)?;
-    let path = report.add("chain", caller.way())?;
-    walk_destination(catalog, call, &caller.proxies, path, report)
+    let expectation = check_expected_path(evidence, call, &mut report);
+    // A fault in the catalog or the configuration is the cause of whatever the proxies observe. So
+    // each of these steps is taken only if no earlier one has found a fault.
+    if !report.is_broken() {
+        report.add_finding("proxy", proxies.check(call));
+    }
+    if !report.is_broken() && sends_probes {
+        report.add_finding("probe", proxies.check_probes());
+    }
+    if !report.is_broken() {
+        report.add_finding("calls", observed.check());
+    }
+
+    let Call {
+        source,
+        destination,
+    } = call;
+    let verdict = match (expectation, observed.doubt()) {
+        (Ok(Expectation::OnlyLoadBalancer), _) => {
+            format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
+        }
+        _ if report.is_broken() => format!("Broken: {}", report.broken_step()),
+        (Err(failure), _) => return Err(failure),
+        (Ok(_), Some(doubt)) => {
+            format!("{source} should be able to call {destination}, but {doubt}")
+        }
+        (Ok(_), None) => format!("{source} can call {destination}"),
+    };
+    if sends_probes && !proxies.can_probe() {
+        report.set_hint(format!(
+            "No probe was sent. {source} needs a running built-in proxy for that, and both the \
+             proxy and its agent need this version of Tribune."
+        ));
+    } else if sends_probes {
+        report.set_probes(proxies.probes());
+    } else if observed.are_failing() && proxies.can_probe() {
+        let words = ["-try", source, destination];
+        let command = catalog.command("why connection", catalog.datacenter(), &words);
+        report.set_hint(format!("To send a probe along the real path: {command}"));
+    }
+    report.set_calls(observed.into_rows());
+    Ok((report, verdict))
+}
+
+/// What the catalog and the configuration say about a call.
+enum Expectation {
+    /// The steps in the report say whether the call should work.
+    AsReported,
+    /// The source has no sidecar, but all other steps have passed.
+    OnlyLoadBalancer,
+}
+
+/// Checks everything that the call depends on, for each upstream of the source that leads to the
+/// destination. Records each step in `report`.
+///
+/// # Errors
+/// If a step could not be completed.
+fn check_expected_path(
+    evidence: Evidence<'_>,
+    call: Call<'_>,
+    report: &mut Report,
+) -> Result<Expectation, Failure> {
+    let Some(found) = source::find(evidence.catalog, call).transpose() else {
+        return Ok(check_without_sidecar(evidence, call, report));
+    };
+    let caller = match report.add("upstream", found) {
+        Ok(caller) => caller,
+        Err(StepError::Broken(_)) => return Ok(Expectation::AsReported),
+        Err(StepError::Unknown(failure)) => return Err(failure),
+    };
+
+    let mut result = Ok(Expectation::AsReported);
+    for path in &caller.paths {
+        let has_several_paths = caller.paths.len() > 1;
+        report.set_port(has_several_paths.then_some(path.port));
+        let outcome = report
+            .add("chain", source::describe_targets(path))
+            .and_then(|()| check_destination(evidence, call, &caller.proxies, path, report));
+        if let Err(StepError::Unknown(failure)) = outcome {
+            result = Err(failure);
+        }
+    }
+    report.set_port(None);
+    result
 }
 
 /// Checks a call from a service that has no sidecar. The missing sidecar may be a mistake, so the
-/// first check ("upstream") is reported as failed. But the caller may also be a load balancer,
-/// which needs no sidecar and looks the same in the catalog, so the remaining checks still run.
-fn walk_without_sidecar(
-    catalog: &Catalog,
+/// step "upstream" is reported as failed. But the caller may also be a load balancer, which needs
+/// no sidecar and looks the same in the catalog, so the remaining steps are still taken.
+fn check_without_sidecar(
+    evidence: Evidence<'_>,
     call: Call<'_>,
     report: &mut Report,
-) -> Result<(), StepError> {
-    let sentence_subject = call.source;
-    let why = format!(
-        "{}. A load balancer with this mesh_service needs none",
-        no_sidecar(sentence_subject, call.source)
-    );
+) -> Expectation {
+    let catalog = evidence.catalog;
+    let lack = catalog.no_sidecar(call.source, call.source, catalog.datacenter());
+    let why = format!("{lack}. A load balancer with this mesh_service needs none");
     report.fail("upstream", &why);
-    let callers = &[];
-    let outcome = source::direct_way(catalog, call)
-        .and_then(|path| walk_destination(catalog, call, callers, &path, report));
+
+    let no_sidecars = &[];
+    let outcome = source::path_of_load_balancer(catalog, call)
+        .and_then(|path| check_destination(evidence, call, no_sidecars, &path, report));
+    // If a step could not be completed, the missing sidecar remains as the known fault.
     match outcome {
-        // One of the checks above could not be completed. Report instead the fault that we already
-        // know of, that the calling service has no sidecar.
-        Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
-        outcome => outcome,
+        Ok(()) => Expectation::OnlyLoadBalancer,
+        Err(_) => Expectation::AsReported,
     }
 }
 
-/// Checks the receiving end of the call: its sidecars, their certificates, the intention and the
-/// application.
-fn walk_destination(
-    catalog: &Catalog,
+/// Checks the receiving end of one path: its sidecars, their certificates, the intention and the
+/// application. `callers` are the sidecars of the source.
+fn check_destination(
+    evidence: Evidence<'_>,
     call: Call<'_>,
     callers: &[CheckServiceNode],
     path: &CallPath,
     report: &mut Report,
 ) -> Result<(), StepError> {
+    let catalog = evidence.catalog;
     let callees = report.add(
         "sidecars",
-        destination::find(catalog, call.destination, path),
+        destination::find(evidence, call.destination, path),
     )?;
     let tls_identity = report.add(
         "certificate",
@@ -182,46 +243,5 @@ fn walk_destination(
     match destination::dead_application(catalog, &tls_identity, &callees) {
         Some(why) => report.add("application", Err(StepError::Broken(why))),
         None => Ok(()),
-    }
-}
-
-impl Step {
-    fn row(&self) -> Vec<String> {
-        let status = if self.is_ok { "ok" } else { "FAILED" };
-        vec![
-            format!("{}:", self.name),
-            status.to_owned(),
-            self.detail.clone(),
-        ]
-    }
-}
-
-impl Report {
-    /// Adds a line to the report if the step `name` has passed or found a fault. Returns the step's
-    /// result or its error.
-    fn add<T>(
-        &mut self,
-        name: &'static str,
-        outcome: Result<PassedStep<T>, StepError>,
-    ) -> Result<T, StepError> {
-        if let Err(StepError::Broken(why)) = &outcome {
-            self.fail(name, why);
-        }
-        let PassedStep { result, detail } = outcome?;
-        self.steps.push(Step {
-            name,
-            is_ok: true,
-            detail,
-        });
-        Ok(result)
-    }
-
-    fn fail(&mut self, name: &'static str, why: &str) {
-        self.steps.push(Step {
-            name,
-            is_ok: false,
-            detail: why.to_owned(),
-        });
-        self.broken = name;
     }
 }

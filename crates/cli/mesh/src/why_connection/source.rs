@@ -1,8 +1,8 @@
 //! The first steps of `why connection`, on the side of the source, which is the calling service:
-//! whether its proxies have a path to the destination, and to which targets that path leads. A
+//! which paths its proxies have to the destination, and to which targets each path leads. A
 //! *target* is a service's instances in one datacenter.
 //!
-//! The path, a `CallPath`, is found by computing the proxy's configuration (its plan), as its agent
+//! A path, or `CallPath`, is found by computing the proxy's configuration (its plan), as its agent
 //! would. `find` tells apart three kinds of source: one that joins the mesh natively without a
 //! proxy, one with sidecars, and an ingress gateway.
 
@@ -19,19 +19,22 @@ use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::proxy_plan::{self, CallPath, PlanInputs, check_upstream};
 use tribune_sorted::SortedSet;
 
-use super::catalog::{Catalog, failing_check, fault, no_sidecar};
-use super::destination::target_name;
-use super::{PassedStep, StepError};
+use super::catalog::{Catalog, failing_check, fault, target_name};
+use super::step::{PassedStep, StepError};
 
-/// The calling service, and the path that its calls take.
+/// The most paths that are checked. Each takes several requests.
+const PATHS_MAX: usize = 16;
+
+/// The calling service, and the paths that its calls take.
 pub(super) struct Caller {
     /// The source's running sidecars, whose certificates a later step checks. The list is empty for
     /// a native service and for an ingress gateway, which have no sidecars.
     pub proxies: Vec<CheckServiceNode>,
-    path: CallPath,
+    /// One path for each upstream or listener that leads to the destination.
+    pub paths: Vec<CallPath>,
 }
 
-/// Finds the source's path to the destination. Returns `None` if the catalog does not show the
+/// Finds the source's paths to the destination. Returns `None` if the catalog does not show the
 /// source as a member of the mesh.
 pub(super) fn find(
     catalog: &Catalog,
@@ -53,14 +56,43 @@ pub(super) fn find(
     }
 }
 
-fn is_sidecar(instance: &CheckServiceNode) -> bool {
+/// Returns the running sidecars of `service` or, if it is an ingress gateway, its own instances.
+/// The list is empty if they cannot be read, which the step "upstream" then reports.
+pub(super) fn running_proxies(catalog: &Catalog, service: &str) -> Vec<CheckServiceNode> {
+    let read =
+        |route| -> Vec<CheckServiceNode> { catalog.get(route, service, &[]).unwrap_or_default() };
+    let mut proxies = read("/v1/health/connect/");
+    proxies.retain(is_sidecar);
+    if proxies.is_empty() {
+        proxies = read("/v1/health/service/");
+        proxies.retain(is_ingress_gateway);
+    }
+    proxies.retain(is_running);
+    proxies
+}
+
+pub(super) fn is_sidecar(instance: &CheckServiceNode) -> bool {
     ProxyKind::Sidecar.to_string() == instance.service.kind
+}
+
+fn is_ingress_gateway(instance: &CheckServiceNode) -> bool {
+    instance.service.kind == kind::INGRESS
+}
+
+/// True unless a check of the proxy itself is critical. A sidecar's alias check fails when its
+/// application does, but that application can still call others.
+fn is_running(proxy: &CheckServiceNode) -> bool {
+    let only_passing = false;
+    failing_check(proxy, only_passing).is_none_or(|check| check.kind == "alias")
 }
 
 /// Works out which targets a load balancer reaches when it calls a service in the mesh directly,
 /// using its `mesh_service` setting. Load balancers ignore service routers, splitters and
 /// resolvers, so no configuration entries are used here.
-pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, StepError> {
+pub(super) fn path_of_load_balancer(
+    catalog: &Catalog,
+    call: Call<'_>,
+) -> Result<CallPath, StepError> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),
         ..catalog.inputs(&[])
@@ -75,7 +107,7 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepE
     Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
-            path,
+            paths: vec![path],
         },
         detail,
     })
@@ -102,7 +134,9 @@ fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPa
         ..NodeService::default()
     };
     let no_node = "";
-    path_of_sidecar(inputs, &sidecar, no_node, call.destination)
+    let paths = paths_of_sidecar(inputs, &sidecar, no_node, call.destination)?;
+    let only_path = paths.into_iter().next();
+    only_path.ok_or_else(|| StepError::Broken(format!("no path leads to {}", call.destination)))
 }
 
 /// Checks that every sidecar of the source has a path to the destination, and that at least one
@@ -116,14 +150,7 @@ fn with_sidecars(
         source,
         destination,
     } = call;
-    let path = check_paths(catalog, call, &sidecars)?;
-
-    // A sidecar's alias check fails when its application does, but that application can still call
-    // others.
-    let is_running = |sidecar: &CheckServiceNode| {
-        let only_passing = false;
-        failing_check(sidecar, only_passing).is_none_or(|check| check.kind == "alias")
-    };
+    let paths = distinct_paths(catalog, call, &sidecars)?;
     let (proxies, stopped): (Vec<_>, Vec<_>) = sidecars.into_iter().partition(is_running);
     if proxies.is_empty()
         && let Some(first) = stopped.first()
@@ -135,26 +162,24 @@ fn with_sidecars(
         ))));
     }
     let mut notes = vec![format!(
-        "{source} reaches {destination} at its local port {}{}",
-        path.port,
-        detour_text(&path)
+        "{source} reaches {destination} at its local {}",
+        describe_ports(&paths)
     )];
     notes.append(&mut catalog.check_configuration(&proxies, destination)?);
     Ok(PassedStep {
-        result: Caller { proxies, path },
+        result: Caller { proxies, paths },
         detail: notes.join("; "),
     })
 }
 
-/// Checks that each of the calling service's `sidecars` is configured with a route to the
-/// destination. The rest of the diagnosis examines just one route, so this returns the one that was
-/// found last.
-fn check_paths(
+/// Checks that each of the calling service's `sidecars` has a path to the destination. Returns the
+/// paths of all sidecars, without repetitions.
+fn distinct_paths(
     catalog: &Catalog,
     call: Call<'_>,
     sidecars: &[CheckServiceNode],
-) -> Result<CallPath, StepError> {
-    let mut path = None;
+) -> Result<Vec<CallPath>, StepError> {
+    let mut paths: Vec<CallPath> = Vec::new();
     let mut checked_upstreams = BTreeSet::new();
     for CheckServiceNode { node, service, .. } in sidecars {
         // Most sidecars have the same list of upstreams, so each list is checked only once. Lists
@@ -163,49 +188,53 @@ fn check_paths(
             serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
                 StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
             })?;
-        if checked_upstreams.insert(upstreams_as_json) {
-            let no_wildcard_services = &[];
-            let inputs = catalog.inputs(no_wildcard_services);
-            path = Some(path_of_sidecar(
-                inputs,
-                service,
-                &node.node,
-                call.destination,
-            )?);
+        if !checked_upstreams.insert(upstreams_as_json) {
+            continue;
         }
+        let no_wildcard_services = &[];
+        let inputs = catalog.inputs(no_wildcard_services);
+        let mut new_paths = paths_of_sidecar(inputs, service, &node.node, call.destination)?;
+        // Sidecars that share a machine have different ports for the same upstream.
+        new_paths.retain(|new| paths.iter().all(|known| known.choices != new.choices));
+        paths.append(&mut new_paths);
     }
-    path.ok_or_else(|| StepError::Broken(no_sidecar(call.source, call.source)))
+    paths.truncate(PATHS_MAX);
+    Ok(paths)
 }
 
-/// Computes a sidecar's configuration, and finds the path to `destination` in it. `node` is only
-/// used in the error message.
-fn path_of_sidecar(
+/// Computes a sidecar's configuration, and finds the paths to `destination` in it. Fails if there
+/// is none. `node` is only used in the error message.
+fn paths_of_sidecar(
     inputs: PlanInputs<'_>,
     sidecar: &NodeService,
     node: &str,
     destination: &str,
-) -> Result<CallPath, StepError> {
+) -> Result<Vec<CallPath>, StepError> {
     let registration = Registration::try_from(sidecar.clone())
         .map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = proxy_plan::build(&registration, inputs);
-    if let Some(path) = CallPath::find(&plan, destination) {
-        return Ok(path);
+    let paths = CallPath::all(&plan, destination);
+    let upstreams = sidecar.proxy.upstreams.iter().flatten();
+    let mut for_destination = upstreams.filter(|upstream| upstream.destination_name == destination);
+    // A closed upstream has no listener, and so no path, but the application still calls it.
+    let mut checks = for_destination.clone().map(check_upstream);
+    if let Some(why) = checks.find_map(Result::err) {
+        return Err(StepError::Broken(format!("the upstream is closed: {why}")));
     }
-    let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
-    let upstream = upstreams.find(|upstream| upstream.destination_name == destination);
-    let why = match upstream.map(check_upstream) {
+    if !paths.is_empty() {
+        return Ok(paths);
+    }
+    let why = match for_destination.next() {
+        Some(_) => plan.warnings.join("; "),
         None => format!(
             "{} on {node} has no upstream {destination}: add it to proxy.upstreams",
             sidecar.id
         ),
-        Some(Err(why)) => format!("the upstream is closed: {why}"),
-        Some(Ok(())) => plan.warnings.join("; "),
     };
     Err(StepError::Broken(why))
 }
 
-/// Checks that the calling service, an ingress gateway, is configured with a route to the
-/// destination. The returned `Caller` holds that route.
+/// Checks that the calling service, an ingress gateway, has a path to the destination.
 fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let Call {
         source,
@@ -214,7 +243,7 @@ fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, Step
     let wildcard = wildcard_services(catalog, source)?;
     let mut running: Vec<CheckServiceNode> =
         catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
-    running.retain(|instance| instance.service.kind == kind::INGRESS);
+    running.retain(is_ingress_gateway);
     // If no instance of the gateway is running, use a placeholder instance. That way, the gateway's
     // listeners can still be computed and checked.
     let unregistered = || NodeService {
@@ -228,7 +257,9 @@ fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, Step
     let registration =
         Registration::try_from(gateway).map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = proxy_plan::build(&registration, catalog.inputs(&wildcard));
-    let Some(path) = CallPath::find(&plan, destination) else {
+    let mut paths = CallPath::all(&plan, destination);
+    paths.truncate(PATHS_MAX);
+    if paths.is_empty() {
         let mut why = format!("no listener of the gateway {source} has {destination}");
         if wildcard.iter().any(|name| name == destination) {
             why.push_str(": its protocol is not that of the listener with the wildcard");
@@ -236,22 +267,21 @@ fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, Step
         return Err(StepError::Broken(
             [vec![why], plan.warnings].concat().join("; "),
         ));
-    };
+    }
     if running.is_empty() {
         return Err(StepError::Broken(format!(
             "no healthy instance of the gateway {source} is running"
         )));
     }
     let mut notes = vec![format!(
-        "the gateway {source} has {destination} at port {}{}",
-        path.port,
-        detour_text(&path)
+        "the gateway {source} has {destination} at {}",
+        describe_ports(&paths)
     )];
     notes.append(&mut catalog.check_configuration(&running, destination)?);
     Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
-            path,
+            paths,
         },
         detail: notes.join("; "),
     })
@@ -268,42 +298,40 @@ fn wildcard_services(catalog: &Catalog, gateway: &str) -> Result<Vec<String>, St
     Ok(names.into_iter().collect())
 }
 
-/// Returns a suffix such as ", by way of api" if the application calls `api` and is routed to
-/// another service. Otherwise returns an empty string.
-fn detour_text(path: &CallPath) -> String {
-    path.through
-        .as_ref()
-        .map(|service| format!(", by way of {service}"))
-        .unwrap_or_default()
+/// Names the port of each path, such as "port 9191 and port 9192, by way of api". The last words
+/// mean that the application calls `api`, and is routed to the destination.
+fn describe_ports(paths: &[CallPath]) -> String {
+    let describe = |path: &CallPath| match &path.through {
+        Some(service) => format!("port {}, by way of {service}", path.port),
+        None => format!("port {}", path.port),
+    };
+    let ports: Vec<String> = paths.iter().map(describe).collect();
+    ports.join(" and ")
 }
 
-impl Caller {
-    /// Describes the targets to which the calling service's requests are routed. Fails if a target
-    /// is a prepared query, which this command cannot trace, or is in a peered cluster.
-    pub fn way(&self) -> Result<PassedStep<&CallPath>, StepError> {
-        let targets = || self.path.choices.iter().flatten();
-        if let Some(query) =
-            targets().find(|target| target.source.kind == SourceKind::PreparedQuery)
-        {
-            let name = &query.source.name;
-            let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
-            return Err(StepError::Unknown(Failure::text(why)));
-        }
-        let distinct_targets: SortedSet<_> = targets()
-            .map(|target| (&target.server_name, target_name(target)))
-            .collect();
-        let names: Vec<_> = distinct_targets.into_iter().map(|(_, name)| name).collect();
-        // `choices` has a list of targets for each traffic split. A proxy's plan skips the targets
-        // in peered clusters, so an empty list means that the split leads only to a peer.
-        let has_split_without_target = self.path.choices.iter().any(Vec::is_empty);
-        if has_split_without_target {
-            return Err(StepError::Broken(
-                "it leads to a peer, and Tribune has no cluster peering".to_owned(),
-            ));
-        }
-        Ok(PassedStep {
-            result: &self.path,
-            detail: format!("{} to {}", self.path.protocol, names.join(", ")),
-        })
+/// The step "chain", which names the targets of a path. It cannot be completed if a target is a
+/// prepared query, and fails if one is in a peered cluster.
+pub(super) fn describe_targets(path: &CallPath) -> Result<PassedStep<()>, StepError> {
+    let targets = || path.choices.iter().flatten();
+    if let Some(query) = targets().find(|target| target.source.kind == SourceKind::PreparedQuery) {
+        let name = &query.source.name;
+        let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
+        return Err(StepError::Unknown(Failure::text(why)));
     }
+    // `choices` has a list of targets for each traffic split. A proxy's plan skips the targets in
+    // peered clusters, so an empty list means that the split leads only to a peer.
+    let has_split_without_target = path.choices.iter().any(Vec::is_empty);
+    if has_split_without_target {
+        return Err(StepError::Broken(
+            "it leads to a peer, and Tribune has no cluster peering".to_owned(),
+        ));
+    }
+    let distinct_targets: SortedSet<_> = targets()
+        .map(|target| (&target.server_name, target_name(target)))
+        .collect();
+    let names: Vec<_> = distinct_targets.into_iter().map(|(_, name)| name).collect();
+    Ok(PassedStep {
+        result: (),
+        detail: format!("{} to {}", path.protocol, names.join(", ")),
+    })
 }

@@ -5,8 +5,10 @@ mod limits;
 mod messages;
 mod orphaned_proxies;
 mod outage;
+mod outcomes;
 mod routing;
 mod token_repairs;
+mod why_connection;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -106,11 +108,48 @@ pub fn write_entry(agent: SocketAddr, kind: &str, name: &str, hcl: &str) {
     cli(agent, "config write", &file.path().to_string_lossy()).expect("an entry");
 }
 
-fn await_output(agent: SocketAddr, name: &str, words: &str, part: &str) {
+pub fn await_output(agent: SocketAddr, name: &str, words: &str, part: &str) {
     let look = || {
         let (Ok(text) | Err(text)) = cli(agent, name, words);
         anyhow::ensure!(text.contains(part), "{text}");
         Ok(())
     };
     wait_until(part, look).expect("in time");
+}
+
+/// Waits until the agent reports a failing activity of this part and name with the cause `code`.
+/// `meanwhile` runs before each look, for example to make a call. Returns the activity's error.
+pub fn await_failing(
+    agent: SocketAddr,
+    (part, name): (&str, &str),
+    code: &str,
+    meanwhile: impl Fn(),
+) -> String {
+    let mut error = String::new();
+    let look = || {
+        meanwhile();
+        let failing = failing_activities(agent);
+        let found = failing.iter().find(|row| {
+            row["Activity"]["Part"] == part
+                && row["Activity"]["Name"] == name
+                && row["LastFailure"]["Failure"]["Cause"]["Code"] == code
+        });
+        let row = found.ok_or_else(|| anyhow::anyhow!("{}", json!(failing)))?;
+        error = row["LastFailure"]["Failure"]["Error"].to_string();
+        Ok(())
+    };
+    wait_until(code, look).expect("in time");
+    error
+}
+
+/// Returns the activities of the mesh that are failing, from all reports that the agent knows.
+fn failing_activities(agent: SocketAddr) -> Vec<Value> {
+    let list = eventually(agent, "root", "GET", "/v1/status/activity", "");
+    let reports = list["Reports"].as_array().into_iter().flatten();
+    let rows = reports.flat_map(|known| known["Report"]["Activities"].as_array());
+    let is_failing_in_mesh = |row: &&Value| {
+        let part = &row["Activity"]["Part"];
+        row["Failing"].is_object() && (part == "mesh-calls" || part == "proxy-updates")
+    };
+    rows.flatten().filter(is_failing_in_mesh).cloned().collect()
 }

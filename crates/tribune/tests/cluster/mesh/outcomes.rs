@@ -1,0 +1,102 @@
+//! Proxies report their own faults and the outcomes of their calls, each with its cause.
+
+use tribune_testkit::Signal;
+
+use super::*;
+
+const WEB_CALLS: (&str, &str) = ("mesh-calls", "web");
+const WEB_PROXY: (&str, &str) = ("proxy-updates", "web-sidecar-proxy");
+
+fn await_quiet(agent: SocketAddr) {
+    let failing = || Ok(failing_activities(agent));
+    wait_until_equal("no failure", &Vec::new(), failing).expect("in time");
+}
+
+#[test]
+fn a_proxy_whose_token_was_deleted_still_reports_that_and_its_failing_calls() {
+    let folder = temp_dir();
+    let command = AgentCommand::server(program_path(), folder.path()).config(CLOSED);
+    let agent = command.start().unwrap();
+    let at = agent.http;
+    register(at, "db", json!({}));
+    let upstream = register_web(at, "db");
+    cli(at, "intention create", "web db").unwrap();
+    let identity = json!({ "ServiceIdentities": [{ "ServiceName": "web" }] }).to_string();
+    let token = eventually(at, "root", "PUT", "/v1/acl/token", &identity);
+    let _web = proxy(at, token["SecretID"].as_str().unwrap(), "-sidecar-for=web");
+    let db = proxy(at, "root", "-sidecar-for=db");
+    await_text(upstream, "", "/", "db\nGET ");
+
+    let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
+    eventually(at, "root", "DELETE", &path, "");
+    await_failing(at, WEB_PROXY, "token-not-found", || {});
+
+    // The sidecar of web gets no new instances, so it keeps calling the one that has stopped.
+    db.kill();
+    let call = || drop(send(upstream, "", "GET", "/", ""));
+    let error = await_failing(at, WEB_CALLS, "connection-refused", call);
+    assert!(error.contains("calling db in dc1"), "{error}");
+    await_output(at, "why connection", "web db", "web-sidecar-proxy on ");
+}
+
+#[test]
+fn a_sidecar_in_the_agent_reports_a_port_in_use_until_it_is_free() {
+    let command = AgentCommand::dev(program_path()).config("connect { run_sidecars = true }");
+    let agent = command.start().unwrap();
+    let port = free_port();
+    let other_program = TcpListener::bind(local(port)).unwrap();
+    let upstreams = json!([{ "DestinationName": "db", "LocalBindPort": port }]);
+    register(agent.http, "web", json!({ "Upstreams": upstreams }));
+
+    let error = await_failing(agent.http, WEB_PROXY, "port-in-use", || {});
+    assert!(error.contains(&port.to_string()), "{error}");
+    drop(other_program);
+    await_quiet(agent.http);
+}
+
+#[test]
+#[ignore = "waits a quarter of a minute for the proxy to count as hung"]
+fn a_proxy_that_hangs_is_reported_until_it_continues() {
+    let agent = AgentCommand::dev(program_path()).start().unwrap();
+    register(agent.http, "db", json!({}));
+    let upstream = register_web(agent.http, "db");
+    let [web, _db] =
+        ["web", "db"].map(|name| proxy(agent.http, "", &format!("-sidecar-for={name}")));
+    await_text(upstream, "", "/", "db\nGET ");
+
+    web.pause().unwrap();
+    await_output(agent.http, "why connection", "web db", "Broken: ");
+    await_failing(agent.http, WEB_PROXY, "process-hangs", || {});
+    web.signal(Signal::CONT).unwrap();
+    await_quiet(agent.http);
+}
+
+#[test]
+fn the_debug_log_follows_a_request_through_both_sidecars() {
+    let agent = AgentCommand::dev(program_path()).start().unwrap();
+    write_entry(agent.http, "service-defaults", "db", r#"Protocol = "http""#);
+    register(agent.http, "db", json!({}));
+    let upstream = register_web(agent.http, "db");
+    let start = |name| {
+        proxy(
+            agent.http,
+            "",
+            &format!("-log-level=debug -sidecar-for={name}"),
+        )
+    };
+    let [mut web, mut db] = ["web", "db"].map(start);
+    await_text(upstream, "", "/?password=secret", "db\nGET ");
+
+    for line in [
+        "the proxy accepted a connection",
+        "the proxy chose a route and a target",
+        "sending the request to an instance",
+        "verified the certificate of an instance",
+        "status=200",
+    ] {
+        web.wait_for_log(line).unwrap();
+    }
+    db.wait_for_log("caller=web").unwrap();
+    db.wait_for_log("the proxy checked the intention").unwrap();
+    assert!(!web.log().contains("secret") && !db.log().contains("secret"));
+}
