@@ -26,7 +26,8 @@ be checked, for example because the token lacks a permission.
 The exit code suits monitoring systems. It is 0 if all is well, 1 for
 warnings, and 2 if a problem is critical. It is 3 if the agent does not
 answer, or if no problem was found but something could not be checked.
-A muted problem is listed last, and does not change the exit code.
+A muted problem is listed last, and does not change the exit code. To mute
+one, see `{program} help status mute`.
 ",
     flags: &[
         FORMAT_FLAG,

@@ -8,6 +8,7 @@ use tribune_outcomes::{Cause, KnownReport};
 use tribune_state::catalog::CheckRow;
 use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::push::HeldReport;
+use tribune_state::replication::{ConflictCounts, UnsettledConflicts};
 use tribune_state::{Index, View};
 
 use crate::report::{Reason, UncheckedReason};
@@ -244,6 +245,7 @@ pub struct FederationFacts {
     pub shared_names: Vec<(String, String)>,
     pub is_primary_disputed: bool,
     pub copies: Vec<CopyState>,
+    pub remote_conflicts: Vec<RemoteConflicts>,
     /// The datacenters without whose answer the built-in CA cannot retire an old root.
     pub awaited_by_ca: Vec<String>,
 }
@@ -280,6 +282,16 @@ pub struct CopyState {
     /// None while it is current.
     pub behind_since_ms: Option<u64>,
     pub failure: Option<String>,
-    /// Which rows differ from the source.
-    pub differences: Option<String>,
+    /// The rows that differ from the source, if an operator must resolve any.
+    pub differences: Option<UnsettledConflicts>,
+}
+
+/// What another datacenter last said about the conflicts in its copies of this one.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteConflicts {
+    pub datacenter: String,
+    pub asked_at_ms: u64,
+    pub counts: ConflictCounts,
+    /// Since when every answer has counted revocations that this datacenter has yet to apply.
+    pub revocations_since_ms: Option<u64>,
 }

@@ -23,7 +23,7 @@ pub(crate) fn mute_of(problem: &Finding, facts: &Facts, viewer: Viewer<'_>) -> O
 /// Everybody sees that a problem is muted, but only an operator may read who did that, and why.
 fn visible_part(rule: &MuteRule, viewer: Viewer<'_>) -> Mute {
     let mut mute = Mute {
-        until: GoTime::from_unix_ms(rule.until_ms),
+        until: GoTime::from_unix_ms(rule.until_ms - rule.until_ms % 1000),
         ..Mute::default()
     };
     if viewer.is_operator() {

@@ -13,7 +13,9 @@ use tribune_api::time::GoTime;
 use tribune_outcomes::Part;
 
 pub use self::kind::ProblemKind;
-pub use self::reason::{CallFailure, DeniedBy, MissingVoters, NamedCount, Reason, Release};
+pub use self::reason::{
+    CallFailure, CopyObstacle, DeniedBy, MissingVoters, NamedCount, Reason, Release,
+};
 pub use self::unchecked::{Area, Unchecked, UncheckedReason};
 use crate::shorten::{NAMES_MAX, cut_name};
 

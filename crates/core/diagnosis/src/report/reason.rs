@@ -132,6 +132,9 @@ pub enum Reason {
         copies: Vec<NamedCount>,
         /// True if the other datacenter, which copies from this one, has found the differences.
         is_detected_there: bool,
+        /// Why other changes are not copied either, if that is known to be the case.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        obstacle: Option<CopyObstacle>,
     },
 
     // Certificates and backups.
@@ -219,6 +222,16 @@ pub struct MissingVoters {
 pub struct NamedCount {
     pub name: String,
     pub count: usize,
+}
+
+/// Why a copy takes only the revocations of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CopyObstacle {
+    /// The source was probably promoted before this datacenter was upgraded.
+    PromotedEarly,
+    /// The source has lost its data, or is another cluster.
+    ForeignSource,
 }
 
 /// A release, and the agents that run it.

@@ -55,6 +55,7 @@ pub const RULES: &[Rule] = &[
     Rule(configuration::find_failed_rollouts),
     Rule(federation::datacenters::find),
     Rule(federation::copies::find),
+    Rule(federation::conflicts::find),
     Rule(upkeep::certificates::find),
     Rule(upkeep::backups::find),
     Rule(upkeep::releases::find),

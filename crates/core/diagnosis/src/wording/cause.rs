@@ -5,7 +5,8 @@ use tribune_state::mesh_traffic::FailureCause;
 
 use super::counted;
 use crate::report::{
-    CallFailure, DeniedBy, MissingVoters, NamedCount, Names, Problem, ProblemKind, Reason, Subject,
+    CallFailure, CopyObstacle, DeniedBy, MissingVoters, NamedCount, Names, Problem, ProblemKind,
+    Reason, Subject,
 };
 
 /// Returns the sentence for the problem's reason, followed by its raw error.
@@ -149,7 +150,9 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
             "a token or intention that you delete in one keeps working in the other".into()
         }
         Reason::CopyBehind => "it has not caught up yet".into(),
-        Reason::RowsDiffer { copies, .. } => differing_rows(copies),
+        Reason::RowsDiffer {
+            copies, obstacle, ..
+        } => conflicts(copies, *obstacle, &problem.subject.datacenter),
 
         Reason::NotRenewed => "it has not been renewed or replaced".into(),
         Reason::RootNotReplaced => "the leader has not replaced it at half of its life".into(),
@@ -321,6 +324,18 @@ fn call_failure(failure: CallFailure) -> &'static str {
         CallFailure::Other => return "the cause is unknown",
     };
     cause.text()
+}
+
+fn conflicts(copies: &[NamedCount], obstacle: Option<CopyObstacle>, source: &str) -> String {
+    let rows = differing_rows(copies);
+    let what_happened = match obstacle {
+        None => return rows,
+        Some(CopyObstacle::PromotedEarly) => {
+            "was promoted before this datacenter was upgraded, or has lost its data"
+        }
+        Some(CopyObstacle::ForeignSource) => "has lost its data, or is another cluster",
+    };
+    format!("{source} {what_happened}, so only its revocations are copied; {rows}")
 }
 
 fn differing_rows(copies: &[NamedCount]) -> String {

@@ -6,7 +6,7 @@
 use tribune_outcomes::{Cause, Part, TokenUse};
 
 use super::cause::token_name;
-use crate::report::{MissingVoters, Problem, ProblemKind, Reason};
+use crate::report::{CopyObstacle, MissingVoters, Problem, ProblemKind, Reason};
 
 pub(super) fn next_step(problem: &Problem) -> String {
     let node = &problem.subject.node;
@@ -118,6 +118,11 @@ pub(super) fn next_step(problem: &Problem) -> String {
         Reason::CopyError | Reason::CopyBehind => {
             "Find the step at which replication fails.".into()
         }
+        Reason::RowsDiffer {
+            obstacle: Some(CopyObstacle::ForeignSource),
+            ..
+        } => "Restore the source from a backup, or see the rows and choose which version to keep."
+            .into(),
         Reason::RowsDiffer { .. } => "See the rows, and choose which version to keep.".into(),
 
         Reason::NotRenewed => format!(

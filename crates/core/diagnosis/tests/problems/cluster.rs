@@ -11,6 +11,7 @@ use tribune_state::mesh_ca::{CaRoot, ConnectCommand};
 use tribune_state::push::{
     Edit, HeldReport, NodeReport, PushCommand, RolloutPlan, STOPPED_BY_HAND, SyncStatus,
 };
+use tribune_state::replication::{SourceRelation, UnsettledConflicts};
 use tribune_state::{Index, Secret, Tenancy};
 
 use super::*;
@@ -248,7 +249,10 @@ fn a_dispute_explains_the_copies_of_the_primary_but_not_rows_that_differ() {
     let mut world = World::new();
     probe_west(&mut world, ProbeOutcome::Answered);
     world.federation.is_primary_disputed = true;
-    let differences = Some("1 row differs".to_owned());
+    let differences = Some(UnsettledConflicts {
+        count: 1,
+        source: SourceRelation::Related,
+    });
     world.federation.copies = vec![CopyState {
         differences,
         ..failing_copy("tokens", START_MS)

@@ -6,6 +6,7 @@ mod balancers;
 mod catalog;
 mod clocks;
 mod cluster;
+mod conflicts;
 mod consul_agents;
 mod denials;
 mod muting;

@@ -259,7 +259,6 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();
     let names_servers = true;
-    let names_rows = false;
     let mut bad_token_failure = bad_token_on_other_servers(server, names_servers);
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
@@ -274,7 +273,7 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
             follows_primary: follows_primary(&scope),
             behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
             failure: failure.or_else(|| bad_token_failure.take()).or(revocations),
-            differences: differences::summary_to_settle(&current.view, &scope, names_rows),
+            differences: differences::unsettled(&current.view, &scope),
         });
     }
     states

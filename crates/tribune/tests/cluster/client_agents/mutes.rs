@@ -34,3 +34,39 @@ fn a_mute_is_known_everywhere_until_it_is_ended_or_expires() {
     run("status mute -for=2s -reason=planned node-lost");
     wait_until_equal("the expiry", &0, || Ok(mutes(client).len())).expect("in time");
 }
+
+#[test]
+fn a_mute_changes_the_verdict_at_once_and_the_problem_stays_listed() {
+    let clients = Clients::start(1);
+    let client = &clients.agents[0];
+    let run = |line: &str| output(client, line).expect(line);
+    let diagnosis = || -> Value {
+        let json = client.get("/v1/status/problems").expect("a diagnosis");
+        serde_json::from_str(&json).expect("JSON")
+    };
+    run("maint -enable -reason=kernel");
+    wait_until_equal("only the maintenance", &true, || {
+        let found = diagnosis();
+        let is_complete = found["Unchecked"].as_array().is_some_and(Vec::is_empty);
+        Ok(
+            is_complete
+                && found["Total"] == 1
+                && found["Problems"][0]["Kind"] == "node-maintenance",
+        )
+    })
+    .expect("in time");
+
+    for id in ["node-maintenance/client1", "node-maintenance"] {
+        assert_eq!(diagnosis()["Status"], "warning");
+        run(&format!("status mute -for=1h -reason=planned {id}"));
+        let muted = diagnosis();
+        assert_eq!(muted["Status"], "well");
+        let listed = &mutes(client)[0];
+        for field in ["Reason", "Until", "By"] {
+            assert_eq!(muted["Problems"][0]["Mute"][field], listed[field]);
+        }
+        assert!(run("status").contains("[muted warning]"));
+        run(&format!("status unmute {id}"));
+    }
+    assert_eq!(output(client, "status"), None);
+}

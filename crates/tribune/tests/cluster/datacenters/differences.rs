@@ -32,6 +32,12 @@ fn a_restore_of_the_primary_rolls_no_copy_back_until_an_operator_decides() {
         });
     }
     await_text(far, "root", "/v1/status/problems", "copy-differs/dc1");
+    let all_three = "1 row of tokens and policies, 1 row of mesh entries, 1 row of";
+    await_text(far, "root", "/v1/status/problems", all_three);
+    await_text(home, "root", "/v1/status/problems", all_three);
+    let status = sites.command("status", "").unwrap_err();
+    assert_has(&status, "copy-differs/dc2/copy");
+    assert_has(&status, "tribune operator copies -datacenter=dc2");
     later.delete(home);
     later.await_state(far, false);
     assert_eq!([revoked.works(home), revoked.works(far)], [true, false]);
@@ -104,6 +110,11 @@ See docs/user/datacenters/copies.md
         &sites.command("operator copies", "").unwrap(),
         "No copy keeps a row that differs from its source\n\nThere are no replication conflicts.",
     );
+    wait_until_equal("the end of the warning in the source", &false, || {
+        let problems = send(home, "root", "GET", "/v1/status/problems", "")?;
+        Ok(problems.good()?.contains("copy-differs"))
+    })
+    .unwrap();
 }
 
 #[test]

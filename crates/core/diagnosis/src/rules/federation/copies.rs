@@ -1,5 +1,5 @@
-//! Copies that do not follow their source, or differ from it. The key is the name of the source, so
-//! the copies from one datacenter share a problem.
+//! Copies that do not follow their source. The key is the name of the source, so the copies from
+//! one datacenter share a problem.
 
 use crate::facts::{CopyState, Facts};
 use crate::finding::{Dependency, Finding};
@@ -15,23 +15,16 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     if !evidence.viewer.is_operator() {
         return Vec::new();
     }
-    let mut findings = Vec::new();
-    for copy in &evidence.facts.federation.copies {
-        findings.extend(failure(copy, evidence.facts));
-        if let Some(differences) = &copy.differences {
-            let reason = Reason::RowsDiffer {
-                copies: Vec::new(),
-                is_detected_there: false,
-            };
-            let finding = of_copy(ProblemKind::CopyDiffers, copy);
-            findings.push(finding.because(reason).with_error(differences));
-        }
-    }
-    findings
+    let copies = evidence.facts.federation.copies.iter();
+    copies
+        .filter_map(|copy| failure(copy, evidence.facts))
+        .collect()
 }
 
 fn failure(copy: &CopyState, facts: &Facts) -> Option<Finding> {
-    let mut finding = of_copy(ProblemKind::CopyFailing, copy);
+    let mut finding = Finding::warning(ProblemKind::CopyFailing, &copy.source);
+    finding.subject.datacenter.clone_from(&copy.source);
+    finding.effects.copies.insert(copy.subject.clone());
     finding.as_effect.copies.insert(copy.subject.clone());
     finding
         .depends_on
@@ -62,11 +55,4 @@ fn may_be_down(copy: &CopyState, behind_since_ms: u64, facts: &Facts) -> bool {
     source
         .probe
         .is_none_or(|last| last.asked_at_ms < behind_since_ms)
-}
-
-fn of_copy(kind: ProblemKind, copy: &CopyState) -> Finding {
-    let mut finding = Finding::warning(kind, &copy.source);
-    finding.subject.datacenter.clone_from(&copy.source);
-    finding.effects.copies.insert(copy.subject.clone());
-    finding
 }

@@ -15,8 +15,8 @@ use tribune_api::operator::mode::ModeServer;
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_cluster::{ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
 use tribune_diagnosis::facts::{
-    ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, OutcomeFacts,
-    RunningAgent, ServerHealth,
+    ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, MuteRule, OtherDatacenter,
+    OutcomeFacts, RunningAgent, ServerHealth,
 };
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
@@ -33,6 +33,7 @@ use tribune_replica::cluster_identity::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_state::View;
+use tribune_state::cluster_settings::MuteRow;
 use tribune_state::mesh_traffic::PairSelection;
 
 use super::ask::ask;
@@ -170,7 +171,7 @@ pub(super) fn facts(
         decisions: decisions.unwrap_or_default(),
         leader,
         outcomes,
-        mutes: Vec::new(),
+        mutes: view.mutes(now_ms).map(mute_rule).collect(),
         agents: agents(server, &view),
         failed_servers: failed_servers(server, &view),
         federation: federation(server),
@@ -179,6 +180,15 @@ pub(super) fn facts(
             ..consul(server)
         },
         view,
+    }
+}
+
+fn mute_rule(row: &MuteRow) -> MuteRule {
+    MuteRule {
+        id: row.id.clone(),
+        reason: row.reason.clone(),
+        until_ms: row.until_ms,
+        by: row.author.to_string(),
     }
 }
 
@@ -345,6 +355,7 @@ fn federation(server: &Server) -> FederationFacts {
             .collect(),
         is_primary_disputed: federation_driver::status::is_primary_disputed(server),
         copies: federation_driver::status::states(server),
+        remote_conflicts: probes::remote_conflicts(server),
         awaited_by_ca: mesh::upkeep::awaited_datacenters(server),
     }
 }

@@ -223,10 +223,10 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
     let basis = current_basis(server);
-    // The gathered facts expire at once if the cluster's mode changes, for example to standby.
+    // The gathered facts expire at once if a setting changes, such as the cluster's mode or a mute.
     // Changes of the catalog or the leader can be frequent, so they make the facts expire only
     // after a minimum age.
-    if age >= ROUND_AGE_MAX || round.basis.mode != basis.mode {
+    if age >= ROUND_AGE_MAX || round.basis.settings_index != basis.settings_index {
         return false;
     }
     let is_too_soon_to_repeat = age < round.took * OUTDATED_ROUND_FACTOR;
@@ -240,12 +240,11 @@ fn current_basis(server: &Server) -> Basis {
     let role = server.shared.role();
     let view = server.view();
     let catalog_index = view.catalog_index();
-    let mode = view.mode();
     Basis {
         leader: role.leader,
         is_caught_up: role.caught_up,
         catalog_index,
-        mode,
+        settings_index: view.system().index,
     }
 }
 

@@ -1,17 +1,20 @@
 //! Probes whether the other datacenters answer requests. Gossip between datacenters takes most of a
 //! minute to notice an outage, and says nothing about a datacenter's leader or its server port.
+//!
+//! A datacenter that answers is also asked for the conflicts in its copies of this one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tribune_base::clock::wall_ms;
 use tribune_base::task::join_all;
-use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
-use tribune_diagnosis::facts::{Probe, ProbeOutcome};
+use tribune_diagnosis::facts::{Probe, ProbeOutcome, RemoteConflicts};
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::Caller;
+use tribune_state::replication::ConflictCounts;
 
 use super::state::lock;
 use crate::{Server, federation_driver};
@@ -32,14 +35,21 @@ pub(super) async fn run(server: &Server) {
         members.mark_unchanged();
         let names = other_datacenters(server);
         let next_round_at = Instant::now() + PROBE_INTERVAL;
-        lock(&server.profile.calls.diagnosis.probes).retain(|name, _| names.contains(name));
+        let state = &server.profile.calls.diagnosis;
+        lock(&state.probes).retain(|name, _| names.contains(name));
+        lock(&state.remote_conflicts).retain(|name, _| names.contains(name));
         if names.is_empty() {
             match members.changed().await {
                 Ok(()) => continue,
                 Err(_) => return,
             }
         }
-        join_all(names.into_iter().map(|name| probe(server, name))).await;
+        let ask = |name: String| async move {
+            if probe(server, &name).await == ProbeOutcome::Answered {
+                update_conflicts(server, name, next_round_at).await;
+            }
+        };
+        join_all(names.into_iter().map(ask)).await;
         sleep_until(next_round_at).await;
     }
 }
@@ -57,10 +67,10 @@ pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
 }
 
 /// Asks one datacenter for its status, and records how it has answered.
-async fn probe(server: &Server, name: String) {
+async fn probe(server: &Server, name: &str) -> ProbeOutcome {
     let asked_at_ms = wall_ms();
     let report = async {
-        let link = federation_driver::link(server, &name).await?;
+        let link = federation_driver::link(server, name).await?;
         let key_prefix = String::new();
         link.call(ServerCall::Report(key_prefix), Caller::Anonymous)
             .await
@@ -74,10 +84,48 @@ async fn probe(server: &Server, name: String) {
         Ok(Err(_)) | Err(_) => ProbeOutcome::Silent,
     };
     lock(&server.profile.calls.diagnosis.probes).insert(
-        name,
+        name.to_owned(),
         Probe {
             asked_at_ms,
             outcome,
         },
     );
+    outcome
+}
+
+/// Asks one datacenter how many rows differ in its copies of this one. Without an answer by the
+/// `deadline`, its earlier answer stands, because an outage resolves no conflict.
+async fn update_conflicts(server: &Server, name: String, deadline: Instant) {
+    let asked_at_ms = wall_ms();
+    let request = async {
+        let source = server.profile.datacenter.clone();
+        let call = ServerCall::Copies(Box::new(CopyCall::CountConflicts { source }));
+        let link = federation_driver::link(server, &name).await?;
+        link.call(call, Caller::Anonymous).await
+    };
+    let counts = match timeout_at(deadline, Box::pin(request)).await {
+        Ok(Ok(CallOutcome::Copies(CopyOutcome::ConflictCounts(counts)))) => counts,
+        // An older version reports its conflicts only in its own datacenter.
+        Ok(Err(ClusterError::UnknownRequest)) => ConflictCounts::default(),
+        _ => return,
+    };
+
+    let mut known = lock(&server.profile.calls.diagnosis.remote_conflicts);
+    let earlier_since_ms = known
+        .get(&name)
+        .and_then(|earlier| earlier.revocations_since_ms);
+    let has_revocations = counts.revocations > 0;
+    let conflicts = RemoteConflicts {
+        datacenter: name.clone(),
+        asked_at_ms,
+        counts,
+        revocations_since_ms: has_revocations.then(|| earlier_since_ms.unwrap_or(asked_at_ms)),
+    };
+    known.insert(name, conflicts);
+}
+
+/// Returns what the other datacenters last said about the conflicts in their copies of this one.
+pub(super) fn remote_conflicts(server: &Server) -> Vec<RemoteConflicts> {
+    let known = lock(&server.profile.calls.diagnosis.remote_conflicts);
+    known.values().cloned().collect()
 }

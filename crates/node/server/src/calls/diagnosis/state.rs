@@ -10,7 +10,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tribune_diagnosis::facts::{Facts, Probe};
+use tribune_diagnosis::facts::{Facts, Probe, RemoteConflicts};
 use tribune_diagnosis::report::Diagnosis;
 use tribune_diagnosis::{Audience, Handover, History};
 use tribune_outcomes::Board;
@@ -18,7 +18,6 @@ use tribune_sorted::SortedMap;
 use tribune_state::Index;
 use tribune_state::acl::PermissionsId;
 use tribune_state::catalog::CheckRow;
-use tribune_state::cluster_settings::Mode;
 
 /// Returns the date on which a certificate of this agent expires, if that date is near.
 type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -34,6 +33,8 @@ pub struct DiagnosisState {
     pub(super) memory: tokio::sync::Mutex<Memory>,
     /// The result of the last probe of each other datacenter, by its name.
     pub(super) probes: Mutex<HashMap<String, Probe>>,
+    /// The conflicts that each other datacenter last reported in its copies of this one.
+    pub(super) remote_conflicts: Mutex<HashMap<String, RemoteConflicts>>,
     /// How many seconds this server's clock was ahead of the leader's when the leader last
     /// answered; 0 if they agreed.
     pub(crate) clock_offset_s: watch::Sender<i64>,
@@ -101,7 +102,8 @@ pub(super) struct Basis {
     pub leader: u64,
     pub is_caught_up: bool,
     pub catalog_index: Index,
-    pub mode: Option<Mode>,
+    /// The index of the last change to the cluster's servers, settings or mutes.
+    pub settings_index: Index,
 }
 
 /// A cache of the health checks that point to a problem: those that are failing or flapping, and

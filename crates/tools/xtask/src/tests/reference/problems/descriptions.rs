@@ -408,7 +408,8 @@ const DATACENTERS: Group = Group {
             severity: Warning,
             meaning: "After a restore or the promotion of a new primary, some keys, tokens or \
                 configuration entries in this datacenter no longer match the datacenter that they \
-                are replicated from. There, they are missing or different.",
+                are replicated from. There, they are missing or different. That datacenter \
+                reports the problem too, with an ID that ends in `/copy`.",
             action: "Run `tribune operator copies` to see the differences, and choose which \
                 version to keep.",
             guide: "datacenters/copies.md",
