@@ -24,6 +24,7 @@ use tribune_api::messages::{self, SERVICE_DRAIN_CHECK};
 use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 use tribune_cluster::{ClusterError, Signal, SignalOutcome};
 use tribune_local_services::Local;
+use tribune_mesh_control::inspection::inspect;
 use tribune_mesh_model::stream::XdsClient;
 use tribune_routes::inquiry::Inquiry;
 use tribune_routes::report::ROUTES_PATH;
@@ -209,6 +210,7 @@ pub fn own_route(request: &RelayedRequest) -> String {
         (NodeWork::Deregister, id) => format!("/v1/agent/service/deregister/{id}"),
         // `/v1/agent/why/service/` is the route that shows the recent runs of health checks.
         (NodeWork::Runs, _) => "/v1/agent/why/service/".to_owned(),
+        (NodeWork::InspectProxy { .. }, _) => "/v1/node/connection/".to_owned(),
         (NodeWork::LoadBalancers, WHOLE_NODE) => "/v1/agent/load-balancers".to_owned(),
         // If a `LoadBalancers` request names a service instance, that instance is a mesh proxy, and
         // the request asks for the status of its xDS streams.
@@ -230,6 +232,13 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
         NodeWork::LoadBalancers => return balancer_or_proxy_status(api, id),
         NodeWork::FrontDoors(inquiry) => {
             return json(&front_doors::ask_own(api, &parse_inquiry(inquiry)?).await);
+        }
+        NodeWork::InspectProxy {
+            destination,
+            sends_probes,
+        } => {
+            let proxy = require_instance(id)?;
+            return json(&inspect(&api.caches.mesh, proxy, destination, *sends_probes).await);
         }
         NodeWork::Maintain { enable, reason } => Request::Maintain {
             service: (id != WHOLE_NODE).then(|| id.into()),

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tribune_gossip::Member;
 use tribune_local_services::Local;
 use tribune_mesh_model::traffic::Reporting;
-use tribune_replica::agents::SILENT_PROXIES;
+use tribune_replica::agents::{INSPECTS_PROXIES, SILENT_PROXIES};
 use tribune_sorted::SortedSet;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
@@ -142,23 +142,22 @@ impl NodeId {
 }
 
 /// Keeps a gossip tag up to date that tells other agents which of this agent's mesh proxies do not
-/// report their traffic.
+/// report their traffic. A second tag tells them that they can ask this agent about its proxies.
 pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     let mut changes = local.changed();
     loop {
         let silent = SilentProxies::of_agent(&api, &local, &NodeId::own(&api));
         let tag = silent.map(|silent| silent.to_tag());
-        let is_in_pool = api
-            .membership
-            .lan
-            .set_tags([(SILENT_PROXIES, tag.as_deref())])
-            .await
-            .is_ok();
+        let has_proxies = tag.is_some();
+        let tags = [
+            (SILENT_PROXIES, tag.as_deref()),
+            (INSPECTS_PROXIES, has_proxies.then_some("1")),
+        ];
+        let is_in_pool = api.membership.lan.set_tags(tags).await.is_ok();
         if !is_in_pool {
             return;
         }
         // An agent without proxies has nothing to poll, so wait until its services change.
-        let has_proxies = tag.is_some();
         if !has_proxies && changes.changed().await.is_err() {
             return;
         }

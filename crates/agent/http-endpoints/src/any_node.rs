@@ -58,18 +58,36 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
 }
 
 /// Checks the caller's permissions, and performs `work` on the node that the request names.
-///
-/// If the node has a running agent, that agent does the work first, and a successful change is then
-/// also written to the catalog. If the node has no agent, the change is written only to the
-/// catalog.
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
+    let request = authorized_request(api, call, work).await?;
+    perform(api, call, request).await
+}
+
+/// Builds the request for the node that `call` names, and checks that the caller may send it.
+pub(crate) async fn authorized_request(
+    api: &Api,
+    call: &Call,
+    work: NodeWork,
+) -> Result<RelayedRequest, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let permissions = access::permissions(api, &call.caller).await?;
     let request = build_request(api, call, &permissions, work).await?;
     permissions.require(request.need())?;
     access::refuse_blocked(api, &relay::own_route(&request))?;
+    Ok(request)
+}
 
+/// Performs a request that has been authorized.
+///
+/// If the node has a running agent, that agent does the work first, and a successful change is then
+/// also written to the catalog. If the node has no agent, the change is written only to the
+/// catalog.
+pub(crate) async fn perform(
+    api: &Api,
+    call: &Call,
+    request: RelayedRequest,
+) -> Result<Reply, HttpError> {
     let node = &request.node;
     let members = api.membership.lan.watch();
     let is_target = |name: &str| name.eq_ignore_ascii_case(node.as_str());

@@ -140,6 +140,10 @@ routes! {
     "/v1/node/maintenance/" Quick [PUT: Named(&[Node, Service], Write) => any_node::maintain],
     "/v1/node/drain/" Quick [PUT: Named(&[Service], Write) => any_node::drain],
     "/v1/node/deregister/" Quick [PUT: Named(&[Service], Write) => any_node::deregister],
+    "/v1/node/connection/" Quick [
+        GET: Named(&[Service], Read) => mesh::connection::inspect,
+        POST: Named(&[Service], Write) => mesh::connection::inspect
+    ],
     "/v1/node/runs/" Quick [GET: Named(&[Node], Read) => any_node::runs],
     "/v1/node/load-balancers/" Quick [GET: OfPath(Agent, Read) => any_node::load_balancers],
     "/v1/load-balancers/routes" Long [GET: Rows(Agent) => load_balancers::routes],

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use tribune_gossip::Tags;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CERTIFIED_AGENT, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN,
-    SILENT_PROXIES, STREAMING_AGENT, UNCERTIFIED_AGENT,
+    CERTIFICATE_END, CERTIFIED_AGENT, CLOCK_OFFSET, CUT_OFF, ENVOY, INSPECTS_PROXIES, LOW_SPACE,
+    REFUSED_TOKEN, SILENT_PROXIES, STREAMING_AGENT, UNCERTIFIED_AGENT,
 };
 
 /// The gossip tags that only help `tribune status` to report problems. An agent's tags must fit
 /// into 512 bytes, so these are added after the required tags, in this order, as far as they fit.
-const OPTIONAL_TAGS: [&str; 10] = [
+const OPTIONAL_TAGS: [&str; 11] = [
     CUT_OFF,
     LOW_SPACE,
     CLOCK_OFFSET,
@@ -23,6 +23,7 @@ const OPTIONAL_TAGS: [&str; 10] = [
     STREAMING_AGENT,
     UNCERTIFIED_AGENT,
     CERTIFIED_AGENT,
+    INSPECTS_PROXIES,
 ];
 
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 pub mod ca;
 pub mod chain;
 pub mod config;
+pub mod connection;
 mod declared;
 pub mod dry_run;
 pub mod gateway;

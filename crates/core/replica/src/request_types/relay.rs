@@ -63,6 +63,13 @@ pub enum NodeWork {
     /// Asks the node's front doors about their routes. The inquiry is in JSON. Send this only to an
     /// agent that has reported a front door, because an older one cannot decode it.
     FrontDoors(String),
+    /// Returns what the instance, a mesh proxy, knows about its calls to `destination`. Send this
+    /// only to an agent with the tag `INSPECTS_PROXIES`, because an older one cannot decode it.
+    InspectProxy {
+        destination: String,
+        /// True if the proxy should also send probes, with its own certificate.
+        sends_probes: bool,
+    },
 }
 
 /// An HTTP status with its body.
@@ -82,7 +89,7 @@ impl Relay {
     pub(super) fn level(&self) -> Level {
         match self {
             Relay::Ask(RelayedRequest {
-                work: NodeWork::FrontDoors(_),
+                work: NodeWork::FrontDoors(_) | NodeWork::InspectProxy { .. },
                 ..
             }) => LEVEL_OUTCOMES,
             _ => LEVEL_RELAY,
@@ -101,7 +108,15 @@ impl RelayedRequest {
     /// Returns the permission that the request needs, which is the same as for calling the target
     /// agent's own HTTP endpoint.
     pub fn need(&self) -> Need<'_> {
-        let access = if self.work.is_write() {
+        // A probe changes nothing, but it acts in the name of the proxy.
+        let sends_probes = matches!(
+            self.work,
+            NodeWork::InspectProxy {
+                sends_probes: true,
+                ..
+            }
+        );
+        let access = if self.work.is_write() || sends_probes {
             Access::Write
         } else {
             Access::Read
@@ -120,7 +135,10 @@ impl NodeWork {
     pub fn is_write(&self) -> bool {
         !matches!(
             self,
-            NodeWork::Runs | NodeWork::LoadBalancers | NodeWork::FrontDoors(_)
+            NodeWork::Runs
+                | NodeWork::LoadBalancers
+                | NodeWork::FrontDoors(_)
+                | NodeWork::InspectProxy { .. }
         )
     }
 }
