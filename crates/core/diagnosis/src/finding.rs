@@ -28,8 +28,8 @@ pub(crate) struct Finding {
     pub since_ms: Option<u64>,
     pub subject: Subject,
     pub part: Option<Part>,
-    /// The recent attempts and failures. Of several similar findings, the one with the most failures
-    /// describes the problem.
+    /// The recent attempts and failures. Of several similar findings, the one with the most
+    /// failures describes the problem.
     pub counts: Counts,
     pub is_flapping: bool,
     pub count: usize,

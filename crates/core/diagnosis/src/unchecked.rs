@@ -18,7 +18,7 @@ const CHECKED_AREAS: &[Area] = &[Services, Nodes, Proxies];
 const OPERATOR_AREAS: &[Area] = &[Servers, Disks, Backups, Certificates, Copies];
 /// The areas about which agents and balancers send reports.
 const REPORTED_AREAS: &[Area] = &[Services, Nodes];
-/// A server remembers the last reports. They are recent enough to bridge an election of this length.
+/// A server remembers the last reports. They can bridge an election of this length.
 const REPORTS_AGE_MS_MAX: u64 = 10_000;
 
 /// The areas by reason and detail.

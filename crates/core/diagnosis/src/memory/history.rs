@@ -3,9 +3,11 @@
 
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ServiceName;
+use tribune_state::catalog::CheckRow;
 
 use super::known_services::KnownServices;
 use super::server_states::{ServerStates, UnhealthyPeriod};
+use super::unsteady_checks::UnsteadyChecks;
 use crate::access::Viewer;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
@@ -33,6 +35,7 @@ pub struct History {
     broken: SortedSet<Dependency>,
     repaired_at_ms: SortedMap<Dependency, u64>,
     services: KnownServices,
+    checks: UnsteadyChecks,
 }
 
 impl History {
@@ -49,6 +52,7 @@ impl History {
         self.reports_missed_since_ms =
             lacks_reports.then(|| self.reports_missed_since_ms.unwrap_or(now_ms));
         self.servers.observe(facts);
+        self.checks.observe(facts);
         self.services.observe(&facts.view, now_ms);
 
         let findings = rules::apply(RULES, facts, self, Viewer::unlimited());
@@ -108,6 +112,11 @@ impl History {
     pub(crate) fn was_repaired_since(&self, dependency: &Dependency, time_ms: u64) -> bool {
         let repaired_at_ms = self.repaired_at_ms.get(dependency);
         repaired_at_ms.is_some_and(|at_ms| *at_ms >= time_ms)
+    }
+
+    /// True if a few restarts would explain all recent changes of the check.
+    pub(crate) fn may_be_restarts(&self, check: &CheckRow) -> bool {
+        self.checks.may_be_restarts(check)
     }
 
     /// True if this server has seen the service leave the catalog.

@@ -4,6 +4,7 @@ mod handover;
 mod history;
 mod known_services;
 mod server_states;
+mod unsteady_checks;
 
 pub use self::handover::{Handover, Terms};
 pub use self::history::History;

@@ -18,7 +18,7 @@ use tribune_outcomes::KnownReport;
 
 use self::catalog::CatalogHealth;
 pub use self::catalog::notable_checks;
-pub(crate) use self::catalog::of_check;
+pub(crate) use self::catalog::{is_flapping, is_lasting_failure, of_check};
 pub use self::clocks::next_clock_offset_s;
 pub use self::configuration::failed_rollouts;
 pub(crate) use self::upkeep::certificates::{day_of, expiring};

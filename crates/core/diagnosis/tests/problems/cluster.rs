@@ -636,6 +636,18 @@ fn a_cut_off_agent_that_names_its_cause_gets_the_remedy_for_it() {
 }
 
 #[test]
+fn a_recovered_cluster_has_too_few_servers_from_its_first_moment() {
+    let mut world = World::new();
+    world.store.recover(Default::default()).unwrap();
+    world.leader.servers = Ok(servers(2, true).split_off(1));
+    world.agents = vec![RunningAgent {
+        expected_servers: Some(3),
+        ..agent("s2")
+    }];
+    world.expect(&["warning: The datacenter has too few servers."]);
+}
+
+#[test]
 fn one_voter_that_has_dropped_its_failed_peers_is_too_few() {
     let mut world = World::formed();
     world.leader.servers = Ok(servers(2, true).split_off(1));

@@ -155,3 +155,44 @@ fn a_server_that_gossip_has_lost_is_reported_at_once() {
     world.set_node("s1", "serfHealth", "critical");
     world.expect(&["critical: The server s1 is not healthy."]);
 }
+
+/// Fails the check of `web` on n1 for some time, and diagnoses the cluster during and after that.
+fn restart_web(world: &mut World, down_ms: u64) -> usize {
+    set_web(world, "n1", "critical", "connection refused");
+    world.now_ms += down_ms;
+    world.diagnose();
+    set_web(world, "n1", "passing", "ok");
+    world.now_ms += 5000;
+    world.diagnose().total
+}
+
+fn world_with_two_instances() -> World {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "passing", "ok");
+    set_web(&mut world, "n2", "passing", "ok");
+    world
+}
+
+#[test]
+fn a_few_restarts_are_not_flapping_but_many_are() {
+    let mut world = world_with_two_instances();
+    let totals = [(); 6].map(|()| restart_web(&mut world, 2000));
+    assert_eq!(totals, [0, 0, 0, 0, 0, 1]);
+    world.expect(&["warning: The check web on n1 is flapping."]);
+
+    // The next failure is not taken for a restart either.
+    set_web(&mut world, "n1", "critical", "connection refused");
+    assert!(
+        world
+            .expect(&["warning: web: 1 of 2 instances does not pass."])
+            .is_flapping
+    );
+}
+
+#[test]
+fn four_changes_are_flapping_if_one_failure_has_lasted() {
+    let mut world = world_with_two_instances();
+    restart_web(&mut world, 20_000);
+    restart_web(&mut world, 2000);
+    world.expect(&["warning: The check web on n1 is flapping."]);
+}

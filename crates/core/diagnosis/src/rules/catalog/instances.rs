@@ -25,7 +25,7 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         let Some(row) = catalog.tables.service(&check.node, &check.service_id) else {
             continue;
         };
-        if let Some(symptom) = Symptom::of(check, row, catalog) {
+        if let Some(symptom) = Symptom::of(check, row, evidence) {
             let instance = (check.node.folded(), served_instance(row));
             by_instance.entry(instance).or_default().push(symptom);
         }
@@ -57,17 +57,25 @@ impl<'a> Symptom<'a> {
     fn of(
         check: &'a CheckRow,
         row: &'a ServiceRow,
-        catalog: &CatalogHealth<'_>,
+        evidence: &Evidence<'_>,
     ) -> Option<Symptom<'a>> {
-        let mut symptom = Symptom {
-            kind: kind_of(check, row, catalog)?,
+        let kind = kind_of(check, row, &evidence.catalog)?;
+        let is_settling = match kind {
+            ProblemKind::ServiceFailing | ProblemKind::SidecarFailing => {
+                // An alias changes with its origin, so its own changes say nothing.
+                let is_unsteady = check.kind != ALIAS && flaps(check, evidence);
+                is_settling(check, row, &evidence.catalog) && !is_unsteady
+            }
+            ProblemKind::CheckFlapping => !flaps(check, evidence),
+            _ => false,
+        };
+        Some(Symptom {
+            kind,
             check,
             service: served_service(row),
             is_of_sidecar: is_sidecar(row),
-            is_settling: false,
-        };
-        symptom.is_settling = symptom.is_failure() && is_settling(check, row, catalog);
-        Some(symptom)
+            is_settling,
+        })
     }
 
     fn is_echo(&self) -> bool {
@@ -115,6 +123,12 @@ fn is_settling(check: &CheckRow, row: &ServiceRow, catalog: &CatalogHealth<'_>) 
     }
     // The loss of the last instance is reported at once.
     settling::may_be_restart(check, now_ms) && catalog.instances(&row.service).usable > 0
+}
+
+/// True if the check changes more often than restarts would explain.
+fn flaps(check: &CheckRow, evidence: &Evidence<'_>) -> bool {
+    let may_be_restarts = settling::is_probe(check) && evidence.history.may_be_restarts(check);
+    is_flapping(check, evidence.facts.now_ms) && !may_be_restarts
 }
 
 /// Returns the service that a row is an instance of, or is a sidecar of.

@@ -15,6 +15,7 @@ use tribune_state::View;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 
 pub(super) use self::health::CatalogHealth;
+pub(crate) use self::settling::is_lasting_failure;
 use super::mesh::proxy_notes;
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Reason, Subject};
@@ -75,7 +76,7 @@ fn is_critical(check: &CheckRow) -> bool {
     check.status == CheckStatus::Critical
 }
 
-fn is_flapping(check: &CheckRow, now_ms: u64) -> bool {
+pub(crate) fn is_flapping(check: &CheckRow, now_ms: u64) -> bool {
     let now_s = u32::try_from(now_ms / 1000).unwrap_or(u32::MAX);
     check.changes.is_flapping(now_s)
 }

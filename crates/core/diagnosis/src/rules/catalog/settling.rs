@@ -7,7 +7,7 @@
 use tribune_api::duration;
 use tribune_state::catalog::CheckRow;
 
-use super::{ALIAS, failing_since_ms, is_critical};
+use super::{ALIAS, failing_since_ms, is_critical, is_failing};
 
 /// How long a new check may take to pass. An agent runs it first within eight seconds.
 const FIRST_PASS_MS_MAX: u64 = 15_000;
@@ -44,13 +44,18 @@ pub(super) fn may_be_restart_of_sidecar(check: &CheckRow, now_ms: u64) -> bool {
     is_run_by_agent(check) && is_critical(check) && began_within(check, RESTART_MS_MAX, now_ms)
 }
 
+/// True if the check has been failing for longer than a start or a restart would explain.
+pub(crate) fn is_lasting_failure(check: &CheckRow, now_ms: u64) -> bool {
+    is_failing(check) && !is_starting(check, now_ms) && !may_be_restart(check, now_ms)
+}
+
 /// A check that was written straight to the catalog has no type. Its status is always deliberate.
 fn is_run_by_agent(check: &CheckRow) -> bool {
     !check.kind.is_empty()
 }
 
 /// True if the agent tests the application, which may not be ready for that.
-fn is_probe(check: &CheckRow) -> bool {
+pub(super) fn is_probe(check: &CheckRow) -> bool {
     is_run_by_agent(check) && check.kind != TTL && check.kind != ALIAS
 }
 

@@ -73,7 +73,7 @@ fn of_activity(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
 }
 
 /// The leader's statistics of calls know the intentions and the datacenter of the destination,
-/// which a report does not. So they alone decide about denied calls, and calls to other datacenters.
+/// which a report does not. So they alone decide about denied calls and remote ones.
 fn is_covered_by_call_statistics(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
     if *failing.cause() == Cause::IntentionDenies {
         return true;

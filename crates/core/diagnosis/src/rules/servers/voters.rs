@@ -24,7 +24,10 @@ fn shortage(evidence: &Evidence<'_>) -> Option<Reason> {
         .iter()
         .filter_map(|agent| agent.expected_servers);
     let unmet = expectations.min().filter(|expected| voters < *expected);
-    if voters == 0 || (unmet.is_some() && evidence.history.is_forming(facts)) {
+    // The first leader of a new cluster is about to add the other servers. A cluster that was
+    // recovered from one server has no such promise.
+    let is_new = facts.view.system().recoveries.is_empty() && evidence.history.is_forming(facts);
+    if voters == 0 || (unmet.is_some() && is_new) {
         return None;
     }
     if voters == 2 {

@@ -123,8 +123,7 @@ const SERVERS: Group = Group {
             severity: Warning,
             meaning: "The cluster has exactly two voting servers, which cannot survive the loss \
                 of either, or it has fewer than `bootstrap_expect`. A single voter is also \
-                reported while gossip still lists failed servers of its cluster, as it does after \
-                `tribune recover`.",
+                reported while gossip still lists failed servers of its cluster.",
             action: "Add a server. If you removed servers on purpose, keep an odd number, set \
                 `bootstrap_expect` to that number, and restart the servers one at a time. Remove \
                 failed servers that will not return with `tribune force-leave NODE`.",
@@ -218,7 +217,8 @@ const SERVICES: Group = Group {
         Problem {
             kind: "check-flapping",
             severity: Warning,
-            meaning: "The status of a check has changed at least four times in ten minutes.",
+            meaning: "The status of a check has changed at least four times in ten minutes. \
+                A few brief restarts of an instance do not count.",
             action: "Find out why the result changes. To tolerate short failures, raise the \
                 check's `failures_before_critical`.",
             guide: "checks.md",

@@ -1,0 +1,75 @@
+//! Tells a flapping check from that of an application which was restarted a few times.
+//!
+//! Two restarts change a check four times, which is all that the catalog remembers. So a check
+//! whose failures were all as brief as a restart must go on changing before it counts as flapping.
+
+use tribune_sorted::SortedMap;
+use tribune_state::NodeName;
+use tribune_state::catalog::CheckRow;
+use tribune_state::ids::CheckId;
+
+use crate::facts::Facts;
+use crate::rules::{is_flapping, is_lasting_failure};
+
+/// How many more changes a server must see after the first four. It may miss some.
+const FURTHER_CHANGES_MIN: u32 = 8;
+/// How long a lasting failure is remembered. That is the period over which changes are counted.
+const FAILURE_AGE_MS_MAX: u64 = 600_000;
+
+type CheckKey = (NodeName, CheckId);
+
+/// Both maps contain only checks that are in the catalog.
+#[derive(Clone, Debug, Default)]
+pub(super) struct UnsteadyChecks {
+    /// When each check was last seen failing for longer than a restart would explain.
+    failed_at_ms: SortedMap<CheckKey, u64>,
+    flapping: SortedMap<CheckKey, FurtherChanges>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct FurtherChanges {
+    count: u32,
+    last_at_s: u32,
+}
+
+impl UnsteadyChecks {
+    pub fn observe(&mut self, facts: &Facts) {
+        let now_ms = facts.now_ms;
+        let catalog = facts.view.catalog();
+        self.failed_at_ms.retain(|(node, id), at_ms| {
+            now_ms.abs_diff(*at_ms) < FAILURE_AGE_MS_MAX && catalog.check(node, id).is_some()
+        });
+        let mut flapping = SortedMap::new();
+        for check in facts.checks.iter() {
+            if is_lasting_failure(check, now_ms) {
+                self.failed_at_ms.insert(key_of(check), now_ms);
+            }
+            if is_flapping(check, now_ms) {
+                flapping.insert(key_of(check), self.further_changes(check));
+            }
+        }
+        self.flapping = flapping;
+    }
+
+    fn further_changes(&self, check: &CheckRow) -> FurtherChanges {
+        let last_at_s = check.changes.since_s();
+        let count = match self.flapping.get(&key_of(check)) {
+            Some(earlier) => earlier
+                .count
+                .saturating_add(u32::from(earlier.last_at_s != last_at_s)),
+            None => 0,
+        };
+        FurtherChanges { count, last_at_s }
+    }
+
+    /// True if a few restarts would explain all recent changes of the check.
+    pub fn may_be_restarts(&self, check: &CheckRow) -> bool {
+        let key = key_of(check);
+        let further_changes = self.flapping.get(&key).map_or(0, |changes| changes.count);
+        further_changes < FURTHER_CHANGES_MIN && !self.failed_at_ms.contains_key(&key)
+    }
+}
+
+fn key_of(check: &CheckRow) -> CheckKey {
+    (check.node.folded(), check.id.clone())
+}
