@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn rare_failures_are_no_problem_and_do_not_hide_an_outage() {
         let verdicts = verdicts(Part::Route, &format!("{}xx", "1".repeat(100)));
-        assert_eq!(verdicts, format!("{}F", "-".repeat(101)));
+        assert_eq!(verdicts, format!("{}FF", "-".repeat(100)));
     }
 
     #[test]

@@ -111,7 +111,7 @@ fn register_prints_the_warning_of_the_agent() {
     let service = r#"{"service": {"name": "web", "check": {"ttl": "1h", "shell": "/bin/sh"}}}"#;
     std::fs::write(&path, service).unwrap();
 
-    let mut command = tribune_testkit::command(&program_path());
+    let mut command = tribune_testkit::command(program_path());
     command.args([
         "services",
         "register",
