@@ -74,6 +74,8 @@ test('a closed route is explained where "Show why" leads, and on its own page', 
 test('a route and its service show the requests that work, and why others fail', async (t) => {
   const application = createServer((_, response) => response.end());
   await once(application.listen(0, plain.address), 'listening');
+  const stopApplication = () => application.close().closeAllConnections();
+  t.after(stopApplication);
   const Tags = traefikTags('shop', 'Host(`shop.example.org`) || PathPrefix(`/shop`)');
   await plain.put('agent/service/register', {
     Name: 'shop',
@@ -93,7 +95,7 @@ test('a route and its service show the requests that work, and why others fail',
   await page.sees('1 of 1 get requests');
   await assertSound(page);
 
-  application.close().closeAllConnections();
+  stopApplication();
   const traffic = page.row(`${plain.address}:8080`);
   await traffic.getByText('failing').waitFor();
   await traffic.getByText('The connection is refused.').waitFor();
