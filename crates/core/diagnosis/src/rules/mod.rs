@@ -18,9 +18,10 @@ use tribune_outcomes::KnownReport;
 
 use self::catalog::CatalogHealth;
 pub use self::catalog::notable_checks;
-pub(crate) use self::catalog::of_check;
+pub(crate) use self::catalog::{is_flapping, is_lasting_failure, of_check};
 pub use self::clocks::next_clock_offset_s;
 pub use self::configuration::failed_rollouts;
+pub(crate) use self::outcomes::agents::of_cut_off_agent;
 pub(crate) use self::upkeep::certificates::{day_of, expiring};
 use crate::access::{Viewer, visible_reports};
 use crate::balancers;
@@ -54,6 +55,7 @@ pub const RULES: &[Rule] = &[
     Rule(configuration::find_failed_rollouts),
     Rule(federation::datacenters::find),
     Rule(federation::copies::find),
+    Rule(federation::conflicts::find),
     Rule(upkeep::certificates::find),
     Rule(upkeep::backups::find),
     Rule(upkeep::releases::find),

@@ -11,6 +11,7 @@ use tribune_state::mesh_ca::{CaRoot, ConnectCommand};
 use tribune_state::push::{
     Edit, HeldReport, NodeReport, PushCommand, RolloutPlan, STOPPED_BY_HAND, SyncStatus,
 };
+use tribune_state::replication::{SourceRelation, UnsettledConflicts};
 use tribune_state::{Index, Secret, Tenancy};
 
 use super::*;
@@ -248,7 +249,10 @@ fn a_dispute_explains_the_copies_of_the_primary_but_not_rows_that_differ() {
     let mut world = World::new();
     probe_west(&mut world, ProbeOutcome::Answered);
     world.federation.is_primary_disputed = true;
-    let differences = Some("1 row differs".to_owned());
+    let differences = Some(UnsettledConflicts {
+        count: 1,
+        source: SourceRelation::Related,
+    });
     world.federation.copies = vec![CopyState {
         differences,
         ..failing_copy("tokens", START_MS)
@@ -631,8 +635,20 @@ fn a_cut_off_agent_that_names_its_cause_gets_the_remedy_for_it() {
     }];
     let problem = world.diagnose().problems.remove(0);
     assert_eq!(problem.id, "node-cut-off/n1");
-    assert!(problem.next_step.contains("readmit"), "{problem:?}");
-    assert!(problem.next_step.contains("old-name"), "{problem:?}");
+    assert!(problem.next_step.contains("node-token"), "{problem:?}");
+    assert!(problem.cause.contains("old-name"), "{problem:?}");
+}
+
+#[test]
+fn a_recovered_cluster_has_too_few_servers_from_its_first_moment() {
+    let mut world = World::new();
+    world.store.recover(Default::default()).unwrap();
+    world.leader.servers = Ok(servers(2, true).split_off(1));
+    world.agents = vec![RunningAgent {
+        expected_servers: Some(3),
+        ..agent("s2")
+    }];
+    world.expect(&["warning: The datacenter has too few servers."]);
 }
 
 #[test]

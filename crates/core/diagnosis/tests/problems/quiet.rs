@@ -1,5 +1,6 @@
 //! Deployments and restarts raise no alarm, but a check that stays critical does.
 
+use tribune_diagnosis::facts::ServerHealth;
 use tribune_outcomes::{Cause, Part};
 
 use super::*;
@@ -113,4 +114,85 @@ fn a_starting_instance_is_a_problem_as_soon_as_requests_fail_because_of_it() {
     set_web(&mut world, "n1", "critical", "");
     world.report("n2", Part::Route, "web", Cause::NoInstance);
     world.expect(&["critical: web has no healthy instance."]);
+}
+
+/// Makes a cluster of three healthy servers, of which the first then stops answering.
+fn world_with_stopped_server() -> World {
+    let server = |name: &str| ServerHealth {
+        name: name.to_owned(),
+        is_voter: true,
+        is_alive: true,
+        is_healthy: true,
+        missing_entries: 0,
+    };
+    let mut world = World::formed();
+    world.leader.servers = Ok(["s1", "s2", "s3"].map(server).into());
+    world.expect(&[]);
+    let stopped = first_server(&mut world);
+    stopped.is_alive = false;
+    stopped.is_healthy = false;
+    world.expect(&[]);
+    world
+}
+
+fn first_server(world: &mut World) -> &mut ServerHealth {
+    world.leader.servers.as_mut().unwrap().first_mut().unwrap()
+}
+
+#[test]
+fn a_server_has_a_few_seconds_to_restart_and_catch_up() {
+    let mut world = world_with_stopped_server();
+    world.now_ms += 7000;
+    first_server(&mut world).is_alive = true;
+    world.expect(&[]);
+    world.now_ms += 1000;
+    world.expect(&["critical: The server s1 is not healthy."]);
+}
+
+#[test]
+fn a_server_that_gossip_has_lost_is_reported_at_once() {
+    let mut world = world_with_stopped_server();
+    world.set_node("s1", "serfHealth", "critical");
+    world.expect(&["critical: The server s1 is not healthy."]);
+}
+
+/// Fails the check of `web` on n1 for some time, and diagnoses the cluster during and after that.
+fn restart_web(world: &mut World, down_ms: u64) -> usize {
+    set_web(world, "n1", "critical", "connection refused");
+    world.now_ms += down_ms;
+    world.diagnose();
+    set_web(world, "n1", "passing", "ok");
+    world.now_ms += 5000;
+    world.diagnose().total
+}
+
+fn world_with_two_instances() -> World {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "passing", "ok");
+    set_web(&mut world, "n2", "passing", "ok");
+    world
+}
+
+#[test]
+fn a_few_restarts_are_not_flapping_but_many_are() {
+    let mut world = world_with_two_instances();
+    let totals = [(); 6].map(|()| restart_web(&mut world, 2000));
+    assert_eq!(totals, [0, 0, 0, 0, 0, 1]);
+    world.expect(&["warning: The check web on n1 is flapping."]);
+
+    // The next failure is not taken for a restart either.
+    set_web(&mut world, "n1", "critical", "connection refused");
+    assert!(
+        world
+            .expect(&["warning: web: 1 of 2 instances does not pass."])
+            .is_flapping
+    );
+}
+
+#[test]
+fn four_changes_are_flapping_if_one_failure_has_lasted() {
+    let mut world = world_with_two_instances();
+    restart_web(&mut world, 20_000);
+    restart_web(&mut world, 2000);
+    world.expect(&["warning: The check web on n1 is flapping."]);
 }
