@@ -133,7 +133,8 @@ test('each translation has the values of its cause, whose words the program stil
   const names = (text) => text.match(/{\w+}/g)?.sort();
   for (const [english, translation] of Object.entries(chineseCauses)) {
     assert.deepEqual(names(translation), names(english), english);
-    const phrases = english.split(/{\w+}|[:;,"]|\. /).map((phrase) => phrase.trim());
+    // The program may put the subject before a phrase that several sentences share.
+    const phrases = english.split(/{\w+}|[:;,"]|\. |^it /).map((phrase) => phrase.trim());
     const missing = phrases.filter((phrase) => !code.includes(phrase));
     assert.deepEqual(missing, [], english);
   }

@@ -387,7 +387,7 @@ function whyDenied(by) {
 }
 
 /** @type {ReasonGroup} */
-function ofDatacenters(reason) {
+function ofDatacenters(reason, { Datacenter = '' }) {
   const findStep = t('Find the step at which replication fails.');
   switch (reason.Code) {
     case 'remote-no-leader':
@@ -407,14 +407,42 @@ function ofDatacenters(reason) {
     case 'copy-behind':
       return { why: t('It has not caught up yet.'), next: findStep };
     case 'rows-differ':
+      return differingRows(reason, user(Datacenter));
+  }
+}
+
+/** @param {ProblemReason} reason @param {View} name That of the source. @returns {Explained} */
+function differingRows({ Copies = [], Obstacle }, name) {
+  const counts = namedCounts(Copies, (copy) => translatedOutput(copy, 60));
+  const rows = Copies.length > 0 && rich('Rows that differ: {counts}.', { counts });
+  const choose = t('See the rows, and choose which version to keep.');
+  switch (Obstacle) {
+    case 'promoted-early':
       return {
-        why:
-          !!reason.Copies?.length &&
-          rich('Rows that differ: {counts}.', {
-            counts: namedCounts(reason.Copies, (name) => translatedOutput(name, 60)),
-          }),
-        next: t('See the rows, and choose which version to keep.'),
+        why: spaced([
+          rich(
+            '{name} was promoted before this datacenter was upgraded, or has lost its data, so only its revocations are copied.',
+            { name },
+          ),
+          rows,
+        ]),
+        next: choose,
       };
+    case 'foreign-source':
+      return {
+        why: spaced([
+          rich(
+            '{name} has lost its data, or is another cluster, so only its revocations are copied.',
+            { name },
+          ),
+          rows,
+        ]),
+        next: t(
+          'Restore the source from a backup, or see the rows and choose which version to keep.',
+        ),
+      };
+    default:
+      return { why: rows, next: choose };
   }
 }
 

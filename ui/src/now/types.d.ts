@@ -76,6 +76,7 @@ interface ProblemReason extends OutcomeCause {
   Caller?: string;
   Failures?: number;
   Attempts?: number;
+  Obstacle?: string;
   By?: string;
   Denied?: number;
   ValidFrom?: string;

@@ -134,6 +134,8 @@ export function partName(part) {
       return t('updating a load balancer');
     case 'proxy-updates':
       return t('updating a proxy');
+    case 'file-sync':
+      return t('updating the files of a sync block');
     default:
       return part;
   }

@@ -86,4 +86,5 @@ export default {
   'The reports of other agents may be missing.': '可能缺少其他 agent 的报告。',
   'Routes of front doors': '入口的路由',
   'as seen from {name}': '{name} 所见',
+  'updating the files of a sync block': '更新 sync 块的文件',
 };

@@ -173,4 +173,10 @@ export default {
   'Replace that token on {machine}.': '请更换 {machine} 上的该令牌。',
   'Delete the file node-token in the data directory on {machine}, and restart the agent.':
     '请删除 {machine} 上数据目录中的 node-token 文件，然后重启该 agent。',
+  '{name} was promoted before this datacenter was upgraded, or has lost its data, so only its revocations are copied.':
+    '{name} 在本数据中心升级之前已被提升，或丢失了数据，因此只复制其撤销操作。',
+  '{name} has lost its data, or is another cluster, so only its revocations are copied.':
+    '{name} 丢失了数据，或是另一个集群，因此只复制其撤销操作。',
+  'Restore the source from a backup, or see the rows and choose which version to keep.':
+    '请从备份恢复源数据中心，或查看这些数据并选择要保留的版本。',
 };
