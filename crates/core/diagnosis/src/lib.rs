@@ -43,7 +43,16 @@ pub use self::wording::{command, describe_requests};
 pub const PROBLEMS_OF_KIND_MAX: usize = 100;
 pub const PROBLEMS_MAX: usize = 500;
 
-/// Returns what is wrong, as far as a viewer may know. `history` must have observed these facts.
+/// Adds the next facts, and the problems that they show, to a server's history.
+pub fn observe(history: &mut History, facts: &Facts) {
+    history.observe_facts(facts);
+    let findings = rules::apply(RULES, facts, history, Viewer::unlimited());
+    history.observe_repairs(&findings, facts.now_ms);
+    let problems = fold::fold(findings, history);
+    history.observe_problems(&problems, facts.now_ms);
+}
+
+/// Returns what is wrong, as far as a viewer may know. Call [`observe`] with these facts first.
 pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnosis {
     diagnose_by(RULES, facts, history, viewer)
 }

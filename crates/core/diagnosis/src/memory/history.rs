@@ -8,11 +8,8 @@ use tribune_state::catalog::CheckRow;
 use super::known_services::KnownServices;
 use super::server_states::{ServerStates, UnhealthyPeriod};
 use super::unsteady_checks::UnsteadyChecks;
-use crate::access::Viewer;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
-use crate::fold::fold;
-use crate::rules::{self, RULES};
 
 /// How long a repair is remembered. Requests count as failing for up to a minute after the last one
 /// has failed.
@@ -40,7 +37,7 @@ pub struct History {
 
 impl History {
     /// Takes in the next facts. Times from a clock that was ahead are moved to the present.
-    pub fn observe(&mut self, facts: &Facts) {
+    pub(crate) fn observe_facts(&mut self, facts: &Facts) {
         let now_ms = facts.now_ms;
         let has_leader = facts.leader.absence.is_none();
         if has_leader && self.led_since_ms.is_none() {
@@ -54,14 +51,10 @@ impl History {
         self.servers.observe(facts);
         self.checks.observe(facts);
         self.services.observe(&facts.view, now_ms);
-
-        let findings = rules::apply(RULES, facts, self, Viewer::unlimited());
-        self.observe_repairs(&findings, now_ms);
-        let problems = fold(findings, self);
-        self.observe_problems(&problems, now_ms);
     }
 
-    fn observe_repairs(&mut self, findings: &[Finding], now_ms: u64) {
+    /// Notes what is no longer broken. `findings` must be those of all rules, before folding.
+    pub(crate) fn observe_repairs(&mut self, findings: &[Finding], now_ms: u64) {
         let broken = findings.iter().flat_map(|finding| &finding.breaks);
         let broken: SortedSet<Dependency> = broken.cloned().collect();
         self.repaired_at_ms.retain(|dependency, at_ms| {
@@ -77,7 +70,8 @@ impl History {
         self.broken = broken;
     }
 
-    fn observe_problems(&mut self, problems: &[Finding], now_ms: u64) {
+    /// Notes when each problem was first seen.
+    pub(crate) fn observe_problems(&mut self, problems: &[Finding], now_ms: u64) {
         let since = problems.iter().map(|problem| {
             let id = problem.id();
             let since_ms = self.since_ms(&id).or(problem.since_ms).unwrap_or(now_ms);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tribune_api::json::is_default;
 
-use crate::wording;
+use crate::wording::gap;
 
 /// What was not checked, or only in part, for one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl Unchecked {
     pub const REPORTS: &str = "reports";
 
     pub(crate) fn new(areas: Vec<Area>, reason: UncheckedReason, detail: &str) -> Unchecked {
-        let summary = wording::gap(&areas, reason, detail);
+        let summary = gap(&areas, reason, detail);
         Unchecked {
             areas,
             reason,

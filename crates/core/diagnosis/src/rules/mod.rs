@@ -8,22 +8,21 @@ mod clocks;
 mod configuration;
 mod consul_agents;
 mod cut_off;
+mod evidence;
 mod federation;
 mod mesh;
 mod outcomes;
 mod servers;
 mod upkeep;
 
-use tribune_outcomes::KnownReport;
-
-use self::catalog::CatalogHealth;
 pub use self::catalog::notable_checks;
 pub(crate) use self::catalog::{is_flapping, is_lasting_failure, of_check};
 pub use self::clocks::next_clock_offset_s;
 pub use self::configuration::failed_rollouts;
+pub(crate) use self::evidence::Evidence;
 pub(crate) use self::outcomes::agents::of_cut_off_agent;
 pub(crate) use self::upkeep::certificates::{day_of, expiring};
-use crate::access::{Viewer, visible_reports};
+use crate::access::Viewer;
 use crate::balancers;
 use crate::facts::Facts;
 use crate::finding::Finding;
@@ -62,31 +61,13 @@ pub const RULES: &[Rule] = &[
     Rule(consul_agents::find),
 ];
 
-/// What a rule may look at.
-pub(crate) struct Evidence<'a> {
-    /// Nothing is hidden in these, so a rule must ask `viewer` before it uses one.
-    pub facts: &'a Facts,
-    pub history: &'a History,
-    pub viewer: Viewer<'a>,
-    /// The part of the catalog that the viewer may read.
-    catalog: CatalogHealth<'a>,
-    /// The reports of agents and balancers that the viewer may read.
-    reports: Vec<KnownReport>,
-}
-
 pub(crate) fn apply(
     rules: &[Rule],
     facts: &Facts,
     history: &History,
     viewer: Viewer<'_>,
 ) -> Vec<Finding> {
-    let evidence = Evidence {
-        facts,
-        history,
-        viewer,
-        catalog: CatalogHealth::new(facts, viewer),
-        reports: visible_reports(&facts.outcomes.reports, viewer),
-    };
+    let evidence = Evidence::new(facts, history, viewer);
     rules
         .iter()
         .flat_map(|Rule(find)| find(&evidence))

@@ -201,7 +201,7 @@ impl World {
             outcomes: self.outcomes.clone(),
             mutes: self.mutes.clone(),
         };
-        self.history.observe(&facts);
+        tribune_diagnosis::observe(&mut self.history, &facts);
         let diagnosis = diagnose(&facts, &self.history, viewer);
         order::assert_independent_of_order(&diagnosis, &facts, &self.history, viewer);
         let json = serde_json::to_string(&diagnosis).unwrap();

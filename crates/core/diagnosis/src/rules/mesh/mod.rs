@@ -3,4 +3,5 @@
 pub(super) mod calls;
 pub(super) mod denials;
 pub(super) mod proxies;
+mod proxy_fault;
 pub(super) mod proxy_notes;

@@ -7,37 +7,14 @@ use tribune_state::NodeName;
 use tribune_state::catalog::ServiceRow;
 use tribune_state::paged_lists::is_sidecar;
 
+use super::proxy_fault::ProxyFault;
 use super::proxy_notes;
 use crate::finding::{Dependency, Finding};
-use crate::report::{ProblemKind, Reason, Severity};
+use crate::report::{Reason, Severity};
 use crate::rules::Evidence;
 use crate::rules::catalog::instances::served_service;
 use crate::rules::catalog::{CatalogHealth, is_failing, of_check};
 use crate::rules::outcomes::{FailingActivity, failing_activities};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ProxyFault {
-    Hangs,
-    CannotListen,
-    Outdated,
-}
-
-impl ProxyFault {
-    fn of(cause: &Cause) -> ProxyFault {
-        match cause {
-            Cause::ProcessHangs => ProxyFault::Hangs,
-            Cause::PortInUse | Cause::PortBlocked => ProxyFault::CannotListen,
-            _ => ProxyFault::Outdated,
-        }
-    }
-
-    fn kind(self) -> ProblemKind {
-        match self {
-            ProxyFault::Hangs | ProxyFault::CannotListen => ProblemKind::ProxyFailing,
-            ProxyFault::Outdated => ProblemKind::ProxyOutdated,
-        }
-    }
-}
 
 /// The trouble of one proxy.
 struct Trouble<'a> {

@@ -5,7 +5,7 @@
 use tribune_mesh_model::stream::{NOTE_HANGS, NOTE_START, fails_calls};
 use tribune_state::catalog::CheckRow;
 
-use super::proxies::ProxyFault;
+use super::proxy_fault::ProxyFault;
 
 /// Returns the last line of the output, if it has the form of a note.
 pub(in crate::rules) fn note_in(check: &CheckRow) -> Option<&str> {

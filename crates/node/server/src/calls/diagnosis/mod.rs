@@ -23,7 +23,7 @@ use tribune_base::clock::wall_ms;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::ClusterError;
 use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
-use tribune_diagnosis::{Audience, Terms, Viewer, diagnose, visible_reports};
+use tribune_diagnosis::{Audience, Terms, Viewer, diagnose, observe, visible_reports};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_outcomes::ActivityList;
 use tribune_replica::blocking_reads::ServerAccess as _;
@@ -126,14 +126,14 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
 
     let server = server.clone();
     // The blocking task must own its data, so it updates copies of the cached health checks, the
-    // history and the board. The copies replace the originals in `memory` once the round is complete.
+    // history and the board. The copies replace those in `memory` once the round is complete.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let mut board = memory.board.clone();
     let work = move || {
         let outcomes = reports::update(&server, &mut board, held_reports);
         let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
-        Arc::make_mut(&mut history).observe(&facts);
+        observe(Arc::make_mut(&mut history), &facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
         diagnosis_state(&server)
             .unfiltered
