@@ -534,7 +534,9 @@ components:
       properties:
         Resource: {type: string, description: 'The kind of resource, such as `key` or `service`.'}
         Segment: {type: string, description: The name of the resource.}
-        Access: {type: string, description: '`read`, `list` or `write`.'}
+        Access:
+          type: string
+          description: '`read`, `list` or `write`. `write-any` ignores `Segment`, and tests whether the token may write at least one name.'
         Allow:
           type: boolean
           description: In the response, whether the token has the permission.

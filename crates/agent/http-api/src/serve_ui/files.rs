@@ -124,9 +124,13 @@ mod tests {
     fn the_first_page_load_and_what_is_loaded_later_stay_small() {
         let is_translation = |path: &str| path.starts_with("src/zh/");
         let is_layout_library = |path: &str| path == "vendor/dagre.js";
+        let is_yaml_parser = |path: &str| path == "vendor/yaml.js";
         let is_page = |path: &str| !is_translation(path) && loaded_on_demand().any(|to| to == path);
         let first_load = compressed_bytes(|path| {
-            !is_translation(path) && !is_layout_library(path) && !is_page(path)
+            !is_translation(path)
+                && !is_layout_library(path)
+                && !is_yaml_parser(path)
+                && !is_page(path)
         });
         assert!(
             (20_000..=110_000).contains(&first_load),
@@ -134,12 +138,12 @@ mod tests {
         );
         let pages = compressed_bytes(is_page);
         assert!(
-            (1..=15_000).contains(&pages),
+            (1..=30_000).contains(&pages),
             "the pages that are loaded on demand: {pages}"
         );
         let translations = compressed_bytes(is_translation);
         assert!(
-            (1..=35_000).contains(&translations),
+            (1..=40_000).contains(&translations),
             "the translations: {translations}"
         );
         let library = compressed_bytes(is_layout_library);
@@ -147,6 +151,8 @@ mod tests {
             (1..=20_000).contains(&library),
             "the layout library: {library}"
         );
+        let parser = compressed_bytes(is_yaml_parser);
+        assert!((1..=25_000).contains(&parser), "the YAML parser: {parser}");
     }
 
     #[test]

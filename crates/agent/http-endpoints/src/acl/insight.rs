@@ -27,6 +27,8 @@ use super::{find, linked_rows, not_found};
 /// Source: Consul 2.1 documentation, "ACL HTTP API".
 const QUESTIONS_MAX: usize = 64;
 const QUESTIONS_BYTES_MAX: usize = 64 << 10;
+/// Asks whether the caller may write at least one name of the resource. Consul has no such access.
+const WRITE_ANY: &str = "write-any";
 
 /// Answers, for each permission listed in the body, whether the caller has it.
 pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -46,8 +48,12 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         None => permissions_from(&api, own_rules(&api, &call.caller).await?),
     };
     for question in &mut questions {
-        let need = parse_need(&question.resource, &question.access, &question.segment)?;
-        question.allow = permissions.allows(need);
+        question.allow = if question.access == WRITE_ANY {
+            permissions.allows_any(parse_resource(&question.resource)?, Access::Write)
+        } else {
+            let need = parse_need(&question.resource, &question.access, &question.segment)?;
+            permissions.allows(need)
+        };
     }
     Ok(Reply::json(&questions, api.layout(&call.params)))
 }
@@ -276,10 +282,14 @@ fn requested_permission<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpE
     })
 }
 
+fn parse_resource(resource: &str) -> Result<Resource, HttpError> {
+    Resource::parse(resource)
+        .ok_or_else(|| HttpError::bad(format!("Invalid ACL resource requested: {resource:?}")))
+}
+
 /// Parses a permission, such as read access to the key `name`.
 fn parse_need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {
-    let unknown = || HttpError::bad(format!("Invalid ACL resource requested: {resource:?}"));
-    let resource = Resource::parse(resource).ok_or_else(unknown)?;
+    let resource = parse_resource(resource)?;
     match Access::parse(access, resource) {
         None if resource == Resource::Key && access == "write-prefix" => {
             Ok(resource.write(name).and_below())
