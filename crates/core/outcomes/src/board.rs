@@ -14,6 +14,9 @@ use crate::report::{Report, ReporterKind};
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 /// After this silence, a reporter is taken to be gone for good.
 const SILENCE_MAX: Duration = Duration::from_secs(3600);
+/// The longest time that a server may be out of touch with a leader, and still rely on what it
+/// remembers. The leader holds the news that a reporter is done for a little longer than this.
+const FETCH_GAP_MAX: Duration = Duration::from_secs(15);
 /// The most reporters that are remembered. That is more than the leader has room for.
 const REPORTERS_MAX: usize = 10_000;
 
@@ -21,8 +24,8 @@ const REPORTERS_MAX: usize = 10_000;
 pub struct Board {
     /// The last report of each process that has promised another, by the reporter's kind and id.
     reports: SortedMap<(ReporterKind, String), Entry>,
-    /// When this server last asked the leader, if the leader answered.
-    fetched_at: Option<Duration>,
+    /// When a leader last answered this server.
+    fetched_at: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -51,10 +54,14 @@ impl Board {
     /// Takes in the reports that the leader holds, each with the time since it arrived. The leader
     /// has been collecting reports for `leader_age`.
     pub fn update(&mut self, now: Duration, leader_age: Duration, held: Vec<(Duration, Report)>) {
-        let previous_fetch_at = self.fetched_at.replace(now).unwrap_or(now);
-        let listened = now.saturating_sub(previous_fetch_at).min(leader_age);
+        // Time without a leader does not count, because nobody can report then.
+        let gap = now.saturating_sub(self.fetched_at).min(leader_age);
+        self.fetched_at = now;
+        if gap > FETCH_GAP_MAX {
+            self.reports.clear();
+        }
         for entry in self.reports.values_mut() {
-            entry.silence += listened;
+            entry.silence += gap;
         }
         self.reports.retain(|_, entry| entry.silence < SILENCE_MAX);
 
@@ -72,11 +79,6 @@ impl Board {
                 self.reports.insert(key, entry);
             }
         }
-    }
-
-    /// Records that no leader has answered. Nobody can report then, so nobody counts as silent.
-    pub fn miss_update(&mut self) {
-        self.fetched_at = None;
     }
 
     pub fn known_reports(&self, now: Duration) -> Vec<KnownReport> {
@@ -121,6 +123,10 @@ mod tests {
         assert_eq!(silent_flags(&board), [false]);
         board.update(seconds(10), OLD_LEADER, Vec::new());
         assert_eq!(silent_flags(&board), [true]);
+        for second in 11..3600 {
+            board.update(seconds(second), OLD_LEADER, Vec::new());
+        }
+        assert_eq!(silent_flags(&board), [true]);
         board.update(seconds(3600), OLD_LEADER, Vec::new());
         assert!(silent_flags(&board).is_empty());
     }
@@ -134,13 +140,24 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_was_out_of_touch_knows_only_what_the_leader_holds() {
+        let mut board = board_with_a_balancer();
+        board.update(seconds(35), OLD_LEADER, Vec::new());
+        assert!(silent_flags(&board).is_empty());
+
+        let balancers = vec![BalancerState::default()];
+        let report = Report::new(Reporter::default(), Vec::new(), balancers);
+        board.update(seconds(70), OLD_LEADER, vec![(seconds(70), report)]);
+        assert_eq!(silent_flags(&board), [true]);
+    }
+
+    #[test]
     fn time_without_a_leader_is_not_silence() {
         let mut board = board_with_a_balancer();
         board.update(seconds(30), seconds(2), Vec::new());
         assert_eq!(silent_flags(&board), [false]);
 
-        board.miss_update();
-        board.update(seconds(90), OLD_LEADER, Vec::new());
+        board.update(seconds(90), seconds(2), Vec::new());
         assert_eq!(silent_flags(&board), [false]);
         assert_eq!(board.known_reports(seconds(90))[0].age_ms, 90_000);
     }

@@ -10,8 +10,11 @@ use crate::clock::whole_ms;
 use crate::request_types::SignalOutcome;
 use crate::request_types::outcomes::{HeldOutcomes, OutcomeReport};
 
-/// How long a report is held. Each server fetches the reports every five seconds.
+/// How long every report is held. Each server fetches the reports every five seconds.
 const HOLD_TIME: Duration = Duration::from_secs(20);
+/// How long a report is held if another should have followed it, and there is room. It shows a
+/// server that has just started which reporters have gone silent.
+const SILENT_HOLD_TIME: Duration = Duration::from_secs(3600);
 /// How often old reports are removed.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The most bytes that are held. They must fit into one message between servers.
@@ -25,12 +28,19 @@ const REPORT_OVERHEAD_BYTES: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeReports {
     elected_at: Duration,
-    /// Each report with the time of its arrival, by its reporter.
-    reports: SortedMap<String, (Duration, Bytes)>,
+    /// The last report of each reporter.
+    reports: SortedMap<String, HeldReport>,
     held_bytes: usize,
     next_expiry_at: Duration,
     /// Until when the servers are told that a report was refused for lack of room.
     overflow_until: Duration,
+}
+
+#[derive(Debug)]
+struct HeldReport {
+    arrived_at: Duration,
+    json: Bytes,
+    is_all_clear: bool,
 }
 
 impl OutcomeReports {
@@ -44,8 +54,8 @@ impl OutcomeReports {
     /// Replaces the reporter's last report. Answers `NotFound` if there is no room for a failure.
     pub fn keep(&mut self, now: Duration, report: &OutcomeReport) -> SignalOutcome {
         self.expire(now);
-        if let Some((_, json)) = self.reports.remove(&report.reporter) {
-            self.held_bytes -= size_of_report(&report.reporter, &json);
+        if let Some(last) = self.reports.remove(&report.reporter) {
+            self.held_bytes -= size_of_report(&report.reporter, &last.json);
         }
         let held_bytes = self.held_bytes + size_of_report(&report.reporter, &report.json);
         if report.is_all_clear && held_bytes > HELD_BYTES_FOR_ALL_CLEAR_MAX {
@@ -56,16 +66,23 @@ impl OutcomeReports {
             return SignalOutcome::NotFound;
         }
         self.held_bytes = held_bytes;
-        // The JSON is copied, because it may be a slice of a much larger network buffer.
-        let json = Bytes::copy_from_slice(&report.json);
-        self.reports.insert(report.reporter.clone(), (now, json));
+        let held = HeldReport {
+            arrived_at: now,
+            // The JSON is copied, because it may be a slice of a much larger network buffer.
+            json: Bytes::copy_from_slice(&report.json),
+            is_all_clear: report.is_all_clear,
+        };
+        self.reports.insert(report.reporter.clone(), held);
         SignalOutcome::Done
     }
 
     pub fn list(&mut self, now: Duration) -> HeldOutcomes {
         self.expire(now);
-        let with_age = |(arrived_at, json): &(Duration, Bytes)| {
-            (whole_ms(now.saturating_sub(*arrived_at)), json.clone())
+        let with_age = |held: &HeldReport| {
+            (
+                whole_ms(now.saturating_sub(held.arrived_at)),
+                held.json.clone(),
+            )
         };
         HeldOutcomes {
             reports: self.reports.values().map(with_age).collect(),
@@ -79,11 +96,18 @@ impl OutcomeReports {
             return;
         }
         self.next_expiry_at = now + EXPIRY_INTERVAL;
-        self.reports
-            .retain(|_, (arrived_at, _)| now.saturating_sub(*arrived_at) < HOLD_TIME);
+        let has_room = self.held_bytes <= HELD_BYTES_MAX / 2;
+        self.reports.retain(|_, held| {
+            let hold_time = if has_room && !held.is_all_clear {
+                SILENT_HOLD_TIME
+            } else {
+                HOLD_TIME
+            };
+            now.saturating_sub(held.arrived_at) < hold_time
+        });
         let reports = self.reports.iter();
         self.held_bytes = reports
-            .map(|(reporter, (_, json))| size_of_report(reporter, json))
+            .map(|(reporter, held)| size_of_report(reporter, &held.json))
             .sum();
     }
 }
@@ -124,6 +148,15 @@ mod tests {
 
         let later = held.list(HOLD_TIME);
         assert!(later.reports.is_empty() && !later.is_incomplete);
+    }
+
+    #[test]
+    fn the_last_report_of_a_silent_reporter_outlasts_an_all_clear() {
+        let mut held = OutcomeReports::new(Duration::ZERO);
+        held.keep(Duration::ZERO, &report(1, false));
+        held.keep(Duration::ZERO, &report(2, true));
+        let times = [Duration::ZERO, HOLD_TIME, SILENT_HOLD_TIME];
+        assert_eq!(times.map(|now| held.list(now).reports.len()), [2, 1, 0]);
     }
 
     #[test]

@@ -27,9 +27,8 @@ pub(super) async fn fetch(server: &Server) -> Fetched {
 /// Updates `board` with the leader's answer, and returns what it then knows.
 pub(super) fn update(server: &Server, board: &mut Board, fetched: Fetched) -> OutcomeFacts {
     let now = server.shared.now();
-    match &fetched {
-        Ok(held) => board.update(now, Duration::from_millis(held.leader_age_ms), decode(held)),
-        Err(_) => board.miss_update(),
+    if let Ok(held) = &fetched {
+        board.update(now, Duration::from_millis(held.leader_age_ms), decode(held));
     }
     OutcomeFacts {
         reports: board.known_reports(now),
