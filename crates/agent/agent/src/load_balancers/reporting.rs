@@ -1,5 +1,5 @@
 //! The task that records the outcomes of a process's load balancers: their requests, their ports,
-//! their updates from the catalog, and their certificates. See ADR 44.
+//! their updates from the catalog, and their certificates. See ADR 45.
 //!
 //! A front door and `tribune lb` also describe themselves in every report, so that their silence is
 //! noticed. A plain balancer in an agent does not, because every agent of a cluster may have one.

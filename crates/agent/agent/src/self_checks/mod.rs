@@ -1,5 +1,5 @@
 //! The jobs with which an agent tests what it depends on, so that it can report a fault before a
-//! request runs into it. Other jobs report their outcomes where they run. See ADR 44.
+//! request runs into it. Other jobs report their outcomes where they run. See ADR 45.
 
 mod clock;
 mod disk;

@@ -1,4 +1,4 @@
-//! Counts the calls of Consul's agents that fail, for `tribune status`. See ADR 44.
+//! Counts the calls of Consul's agents that fail, for `tribune status`. See ADR 45.
 //!
 //! A server may serve thousands of agents, so an agent is tracked only from its first failure on.
 

@@ -1,4 +1,4 @@
-//! Counts which lookups succeed and which fail, for `tribune status`. See ADR 44.
+//! Counts which lookups succeed and which fail, for `tribune status`. See ADR 45.
 //!
 //! A lookup of a service fails if the agent cannot answer it, or if it finds no instance to list.
 //! An empty answer is no failure if it says nothing about the service: the name has a tag that no

@@ -1,4 +1,4 @@
-//! Counts which requests of HTTP clients succeed and which fail, for `tribune status`. See ADR 44.
+//! Counts which requests of HTTP clients succeed and which fail, for `tribune status`. See ADR 45.
 //!
 //! The reads and the writes of each group of routes are counted separately, so that a program whose
 //! requests all fail is noticed among busy ones. Refusals by access control, and requests that
