@@ -24,10 +24,12 @@ use crate::drill::dice::Dice;
 const FAULT_TIME_MIN: Duration = Duration::from_secs(7);
 /// A fault that shows no effect for this long is harmless.
 const HARMLESS_TIME: Duration = Duration::from_secs(12);
+/// A fault is not harmless while a client has failed this recently, even if only now and then.
+const QUIET_TIME: Duration = Duration::from_secs(5);
 /// A reported fault is settled once the report has not changed for this long.
 const STEADY_TIME: Duration = Duration::from_secs(2);
 /// One fault in this many is kept for [`LONG_FAULT_TIME`], to see what happens after it settled.
-const FAULTS_PER_LONG_FAULT: usize = 12;
+const FAULTS_PER_LONG_FAULT: usize = 8;
 const LONG_FAULT_TIME: Duration = Duration::from_secs(35);
 /// Ends a fault that never settles, such as one whose report keeps changing.
 const FAULT_TIME_MAX: Duration = Duration::from_secs(45);
@@ -152,7 +154,13 @@ impl Session {
                 .iter()
                 .all(|failing| rules::is_reported(failing.client, &report));
             let is_steady = at >= changed_at + STEADY_TIME;
-            let is_understood = verdict == Some(Verdict::True) || elapsed >= HARMLESS_TIME;
+            let is_understood = match verdict {
+                Some(Verdict::True) => true,
+                Some(_) => elapsed >= HARMLESS_TIME,
+                None => {
+                    elapsed >= HARMLESS_TIME && !self.clients.has_any_failed_since(at - QUIET_TIME)
+                }
+            };
             let is_settled = are_all_reported && is_steady && is_understood && elapsed >= time_min;
             if is_settled || round.has_broken_first_rule() || elapsed >= FAULT_TIME_MAX {
                 result.fault_time = elapsed;
