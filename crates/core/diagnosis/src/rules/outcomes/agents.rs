@@ -4,10 +4,10 @@
 //! a later version, is `agent-failing`.
 
 use serde::Serialize;
-use tribune_outcomes::{Cause, Part, ReporterKind};
+use tribune_outcomes::{Cause, KnownReport, Part, ReporterKind};
 
 use super::requests::is_for_service;
-use super::{FailingActivity, failing_activities};
+use super::{FailingActivity, failing_activities, failing_in};
 use crate::finding::{Dependency, Escalation, Finding, node_key};
 use crate::report::{ProblemKind, Severity};
 use crate::rules::Evidence;
@@ -24,6 +24,11 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
             continue;
         }
         let mut finding = of_activity(&failing, evidence.facts.now_ms);
+        if failing.activity.part == Part::Certificate {
+            // A balancer also describes the certificate in its state, with the date of expiry.
+            let name = failing.activity.name.clone();
+            finding.depends_on.push(Dependency::Certificate(name));
+        }
         finding.severity = severity(&failing);
         if !failing.activity.part.is_job() && finding.severity == Severity::Critical {
             finding.escalation = Escalation::Always;
@@ -31,6 +36,19 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         findings.push(finding);
     }
     findings
+}
+
+/// Returns the failures of an agent that reaches no server, apart from that connection itself.
+/// Requests for a service are left out, because judging them needs the catalog.
+pub(crate) fn of_cut_off_agent(own: &KnownReport, now_ms: u64) -> Vec<Finding> {
+    let is_wanted = |failing: &FailingActivity<'_>| {
+        failing.activity.part != Part::ServerConnection && !is_for_service(failing)
+    };
+    let finding = |failing| Finding {
+        severity: severity(&failing),
+        ..of_activity(&failing, now_ms)
+    };
+    failing_in(own).filter(is_wanted).map(finding).collect()
 }
 
 fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
@@ -69,14 +87,8 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     // The star cannot be confused with a node, because a valid node name has none.
     let cause_name = json_name(failing.cause());
     finding.widespread_key = Some(format!("*/{part_name}/{cause_name}"));
-    match part {
-        Part::ServerConnection => finding.breaks.push(Dependency::agent_of(node)),
-        // The agent's front door reports the same certificate with its date of expiry.
-        Part::Certificate => {
-            let name = failing.activity.name.clone();
-            finding.depends_on.push(Dependency::Certificate(name));
-        }
-        _ => {}
+    if part == Part::ServerConnection {
+        finding.breaks.push(Dependency::agent_of(node));
     }
     finding
 }
@@ -90,6 +102,8 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         Part::AntiEntropy | Part::Checks | Part::ServerConnection | Part::Listener => {
             Severity::Critical
         }
+        // The services of one of the two agents do not reach the catalog.
+        Part::Join if *failing.cause() == Cause::NameTaken => Severity::Critical,
         // Anybody can send a wrong token or ask for a foreign name, which must not page anybody.
         Part::ApiAccess | Part::DnsForwarding => Severity::Warning,
         // The process goes on with what it has. If requests fail too, they make this critical.
@@ -100,6 +114,7 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         | Part::Certificate
         | Part::BalancerUpdates
         | Part::ProxyUpdates
+        | Part::FileSync
         | Part::Other => Severity::Warning,
     }
 }
