@@ -148,7 +148,9 @@ const CUT_OFF: Statements = &["gossip-only", "node-cut-off"];
 const REPORTER_GONE: Statements = &["reporter-silent"];
 const DISK_FULL: Statements = &["disk-full", "disk-failing"];
 const CLOCK: Statements = &["clock-offset", "clock-differs", "root-from-future"];
+/// A proxy "cannot connect to an instance" also if the TLS handshake fails.
 const CERTIFICATE: Statements = &[
+    "calls-fail:unreachable",
     "certificate-invalid",
     "tls-failed",
     "not-renewed",
