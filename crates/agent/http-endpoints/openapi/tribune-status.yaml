@@ -370,14 +370,19 @@ components:
         Total:
           type: integer
           minimum: 0
-          description: The number of problems, including those in `Omitted`.
+          description: The number of problems, including muted ones and those in `Omitted`.
+        Muted:
+          type: integer
+          minimum: 0
+          description: >-
+            How many of the problems are muted. They do not change `Status`.
         Problems:
           type: array
           items:
             $ref: '#/components/schemas/ReportedProblem'
           description: >-
-            The problems, worst first. The list has at most 100 of one kind, and 500 in
-            all.
+            The problems, worst first and muted ones last. The list has at most 100 of one
+            kind, and 500 in all.
         Omitted:
           type: array
           items:
@@ -388,6 +393,12 @@ components:
           items:
             $ref: '#/components/schemas/UncheckedAreas'
           description: What could not be checked, or only in part.
+        Caveats:
+          type: array
+          items:
+            $ref: '#/components/schemas/UncheckedAreas'
+          description: >-
+            Gaps that are ordinary during an upgrade or an election, and do not change `Status`.
     ReportedProblem:
       type: object
       description: >-
@@ -413,10 +424,18 @@ components:
         Cause:
           type: string
           description: >-
-            The cause. It may contain the output of a check, with any characters.
+            The cause in English. It may quote `Error` or `Output`, with any characters.
+        Reason:
+          $ref: '#/components/schemas/ProblemReason'
+          description: >-
+            The cause as a typed value. A server of an older release omits it.
+        Error:
+          type: string
+          description: >-
+            The error as the failing part saw it.
         Output:
           type: string
-          description: The output of that check alone.
+          description: The output of the check that shows the problem.
         Since:
           type: string
           format: date-time
@@ -427,7 +446,7 @@ components:
           description: What to do about the problem.
         Command:
           type: string
-          description: A shell command for the next step.
+          description: A shell command for the next step. It works on any machine with an agent.
         Service:
           type: string
           description: The service that the problem is about.
@@ -455,6 +474,25 @@ components:
         Expires:
           type: string
           description: The day on which a certificate expires, in UTC.
+        Part:
+          type: string
+          description: >-
+            The part of an agent or a balancer that has reported the failure, such as `dns`,
+            `route` or `anti-entropy`.
+        Activity:
+          type: string
+          description: >-
+            The name of what fails in that part, such as a route, a listener's address or a file.
+        Attempts:
+          type: integer
+          minimum: 0
+          description: >-
+            How often the part has tried in the last few seconds.
+        Failures:
+          type: integer
+          minimum: 0
+          description: >-
+            How many of those attempts have failed.
         Count:
           type: integer
           minimum: 0
@@ -482,11 +520,276 @@ components:
           type: string
           description: >-
             How the mesh calls that this problem affects fail, unless `Cause` already says so.
+        CallsReason:
+          $ref: '#/components/schemas/ProblemReason'
+          description: >-
+            The typed form of `Calls`.
+        Requests:
+          type: array
+          items:
+            $ref: '#/components/schemas/FailedRequests'
+          description: >-
+            Up to five groups of lookups and requests that fail because of the problem.
+        Mute:
+          $ref: '#/components/schemas/ProblemMute'
+          description: >-
+            Present if the problem is muted.
         Copies:
           $ref: '#/components/schemas/ProblemNames'
           description: >-
             The data, such as tokens or keys, whose replication from another datacenter has
             stopped because of the problem.
+    ProblemReason:
+      type: object
+      description: >-
+        Why a problem exists. Which fields are present depends on the code.
+      required: [Code]
+      properties:
+        Code:
+          type: string
+          description: >-
+            The kind of reason, such as `check-failing`, `token-not-found` or
+            `connection-refused`. It is `unknown` if only the problem's `Error` is known. Treat a
+            code that you do not know as `unknown`.
+        Token:
+          type: string
+          description: >-
+            For `token-not-found` and `permission-denied`, which token was used: `agent`, `dns`,
+            `registration`, `balancer`, `proxy` or `request`.
+        Datacenter:
+          type: string
+          description: >-
+            For `datacenter-unreachable`, the name of the datacenter.
+        Status:
+          type: integer
+          minimum: 0
+          description: >-
+            For `error-status`, the HTTP status of the application's response.
+        Seconds:
+          type: integer
+          description: >-
+            For `clock-offset`, how far the clock is ahead, or behind if negative.
+        Previous:
+          type: string
+          description: >-
+            For `node-renamed`, the node's previous name.
+        Passing:
+          type: integer
+          minimum: 0
+          description: >-
+            For `instances-not-found`, how many instances pass all their checks.
+        Failure:
+          type: string
+          description: >-
+            For `calls-fail`, how the calls fail: `no-instance`, `at-limit`, `unreachable`,
+            `timeout`, `broken`, `application-down` or `error-responses`.
+        Caller:
+          type: string
+          description: >-
+            For `calls-fail` and `calls-denied`, the calling service.
+        Failures:
+          type: integer
+          minimum: 0
+          description: >-
+            For `calls-fail`, the failed calls of the last minute.
+        Attempts:
+          type: integer
+          minimum: 0
+          description: >-
+            For `calls-fail`, all calls of the last minute, or 0 if that is unknown.
+        By:
+          type: string
+          description: >-
+            For `calls-denied`, what denies the calls: `intention`, `default` or `http-rules`.
+        Denied:
+          type: integer
+          minimum: 0
+          description: >-
+            For `calls-denied`, the denied calls of the last minute.
+        Server:
+          type: string
+          description: >-
+            For `voters-missing`, the server that was asked. For other reasons of `no-leader`, the
+            server that this one waits for.
+        Servers:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            The servers that the reason is about.
+        Voters:
+          type: integer
+          minimum: 0
+          description: >-
+            For `voters-missing` and `fewer-voters`, the number of voters.
+        Silent:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `voters-missing`, the voters that do not answer.
+        Gossiping:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `voters-missing`, the silent voters that gossip still finds alive.
+        Unwritable:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `voters-missing`, the voters that cannot write to their disks.
+        Empty:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `voters-missing`, the voters that have lost their data.
+        Expected:
+          type: integer
+          minimum: 0
+          description: >-
+            For `too-few-found` and `fewer-voters`, the value of `bootstrap_expect`.
+        Found:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `too-few-found`, the servers that have joined.
+        Others:
+          type: array
+          items:
+            $ref: '#/components/schemas/NamedCount'
+          description: >-
+            For `bootstrap-expect-differs`, the other servers and their values.
+        Entries:
+          type: integer
+          minimum: 0
+          description: >-
+            For `server-behind`, how many entries of the log the server lacks.
+        IsCatalogFrozen:
+          type: boolean
+          description: >-
+            For `agent-silent`, true while the cluster applies no write.
+        Releases:
+          type: array
+          items:
+            $ref: '#/components/schemas/ReleaseInUse'
+          description: >-
+            For `releases-differ`, the releases and their agents.
+        Copies:
+          type: array
+          items:
+            $ref: '#/components/schemas/NamedCount'
+          description: >-
+            For `rows-differ`, the number of conflicts in each kind of replicated data.
+        IsDetectedThere:
+          type: boolean
+          description: >-
+            For `rows-differ`, true if the other datacenter has found the conflicts.
+        Obstacle:
+          type: string
+          description: >-
+            For `rows-differ`, why only revocations are replicated: `promoted-early` or
+            `foreign-source`.
+        ValidFrom:
+          type: string
+          format: date-time
+          description: >-
+            For `root-from-future`, when the root becomes valid.
+        LastStart:
+          type: string
+          format: date-time
+          description: >-
+            For `backup-overdue`, when the last backup began.
+        IsWithdrawn:
+          type: boolean
+          description: >-
+            For `consul-serves`, true if the mode is `withdrawn`.
+        MayStop:
+          type: boolean
+          description: >-
+            For `consul-serves`, true if Consul has taken the data back.
+        CouldElect:
+          type: boolean
+          description: >-
+            For `consul-competes`, true if Consul's servers could elect a leader.
+        Other:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `other-cluster`, the servers of the other cluster.
+        Own:
+          oneOf:
+            - type: integer
+            - $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            For `bootstrap-expect-differs`, this server's value. For `other-cluster`, the servers
+            of this cluster.
+        IsAfterMove:
+          type: boolean
+          description: >-
+            For `other-cluster`, true while Consul's servers still have the agents.
+    NamedCount:
+      type: object
+      description: >-
+        A name with a number.
+      required: [Name, Count]
+      properties:
+        Name:
+          type: string
+          description: >-
+            The name.
+        Count:
+          type: integer
+          minimum: 0
+          description: >-
+            The number.
+    ReleaseInUse:
+      type: object
+      description: >-
+        A release, and the agents that run it.
+      required: [Release, Nodes]
+      properties:
+        Release:
+          type: string
+          description: >-
+            The name of the release.
+        Nodes:
+          $ref: '#/components/schemas/ProblemNames'
+          description: >-
+            The nodes of the agents.
+    FailedRequests:
+      type: object
+      description: >-
+        The requests that one part has served for one service in the last few seconds.
+      required: [Part, Service, Attempts, Failures]
+      properties:
+        Part:
+          type: string
+          description: >-
+            The part, such as `dns` or `route`.
+        Service:
+          type: string
+          description: >-
+            The service. It is empty if the requests are not for a service.
+        Attempts:
+          type: integer
+          minimum: 0
+          description: >-
+            The number of all requests.
+        Failures:
+          type: integer
+          minimum: 0
+          description: >-
+            The number of failed requests.
+    ProblemMute:
+      type: object
+      description: >-
+        The mute that keeps a problem from changing the status.
+      required: [Reason, Until, By]
+      properties:
+        Reason:
+          type: string
+          description: >-
+            Why the problem was muted. It is empty without `operator:read`.
+        Until:
+          type: string
+          format: date-time
+          description: >-
+            When the mute ends.
+        By:
+          type: string
+          description: >-
+            Who muted the problem. It is empty without `operator:read`.
     ProblemNames:
       type: object
       description: A list of names that may be shortened.
@@ -517,6 +820,10 @@ components:
           type: integer
           minimum: 0
           description: How many were left out.
+        IsMuted:
+          type: boolean
+          description: >-
+            True if these problems are muted.
     UncheckedAreas:
       type: object
       description: What could not be checked for one reason.
@@ -535,13 +842,13 @@ components:
           description: >-
             One of `permission`, `blocked` (by `block_endpoints`), `no-servers`, `no-leader`,
             `leader-silent`, `old-servers`, `server-behind`, `not-asked` (a datacenter has
-            only just joined) and `not-reported` (some proxies report no calls). Later releases
-            may add reasons.
+            only just joined), `not-reported` (some proxies report no calls) and
+            `too-many-failures`. Later releases may add reasons.
         Detail:
           type: string
           description: >-
-            The missing permission, the datacenter that was not asked, or the nodes that
-            run Envoy.
+            The missing permission, the datacenter that was not asked, the nodes that run
+            Envoy, or `reports` for the reports of agents and balancers.
         Summary:
           type: string
           description: The areas and the reason in one sentence.
