@@ -5,6 +5,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ServiceName;
 use tribune_state::catalog::CheckRow;
 
+use super::clock_offsets::ClockOffsets;
 use super::known_services::KnownServices;
 use super::server_states::{ServerStates, UnhealthyPeriod};
 use super::unsteady_checks::UnsteadyChecks;
@@ -33,6 +34,7 @@ pub struct History {
     repaired_at_ms: SortedMap<Dependency, u64>,
     services: KnownServices,
     checks: UnsteadyChecks,
+    clocks: ClockOffsets,
 }
 
 impl History {
@@ -50,6 +52,7 @@ impl History {
             lacks_reports.then(|| self.reports_missed_since_ms.unwrap_or(now_ms));
         self.servers.observe(facts);
         self.checks.observe(facts);
+        self.clocks.observe(facts);
         self.services.observe(&facts.view, now_ms);
     }
 
@@ -106,6 +109,11 @@ impl History {
     pub(crate) fn was_repaired_since(&self, dependency: &Dependency, time_ms: u64) -> bool {
         let repaired_at_ms = self.repaired_at_ms.get(dependency);
         repaired_at_ms.is_some_and(|at_ms| *at_ms >= time_ms)
+    }
+
+    /// True if it is too early to say which server's clock is wrong.
+    pub(crate) fn are_clocks_changing(&self, now_ms: u64) -> bool {
+        self.clocks.are_changing(now_ms)
     }
 
     /// True if a few restarts would explain all recent changes of the check.

@@ -1,5 +1,6 @@
 //! What a server remembers from one diagnosis to the next.
 
+mod clock_offsets;
 mod handover;
 mod history;
 mod known_services;

@@ -63,7 +63,8 @@ pub(super) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     for server in servers {
         // A server's tag is more current than its report.
         reported.remove(server.name.as_str());
-        let finding = Finding::of_node(ProblemKind::ClockDiffers, &server.name);
+        let mut finding = Finding::of_node(ProblemKind::ClockDiffers, &server.name);
+        finding.is_tentative = evidence.history.are_clocks_changing(evidence.facts.now_ms);
         findings.extend(if_wrong(finding, server.clock_offset_s, usual_s));
     }
     for (offset_s, failing) in reported.values() {

@@ -42,6 +42,19 @@ fn the_server_whose_clock_differs_from_most_is_reported_even_if_it_leads() {
 }
 
 #[test]
+fn the_first_server_to_notice_a_jump_of_the_leaders_clock_is_not_blamed() {
+    let mut world = world_with(&[0, 0, 0]);
+    world.expect(&[]);
+    for follower in [1, 2] {
+        world.now_ms += 4000;
+        world.agents[follower].clock_offset_s = -7200;
+        world.expect(&[]);
+    }
+    world.now_ms += 7000;
+    world.expect(&["warning: The clock of the server s1 differs from the others."]);
+}
+
+#[test]
 fn a_difference_of_up_to_a_minute_is_not_announced() {
     assert_eq!(next_clock_offset_s(0, &(100..=100), 160), 0);
     assert_eq!(next_clock_offset_s(0, &(100..=100), 161), -61);
