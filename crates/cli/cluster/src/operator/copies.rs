@@ -201,7 +201,6 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if error_lines.is_empty() {
         if !as_json {
             console.line("No copy keeps a row that differs from its source");
-            console.hint("There are no replication conflicts.");
         }
         return Ok(());
     }

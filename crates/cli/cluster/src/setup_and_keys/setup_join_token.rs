@@ -43,14 +43,24 @@ pub(super) fn from_flag(
     let is_server_token = secret == plan.dns_token
         || secret == plan.recovery_token
         || Some(secret) == replication_token;
-    let is_operator_token = console.variable("CONSUL_HTTP_TOKEN").as_deref() == Some(text);
-    if is_server_token || is_operator_token {
+    if is_server_token || is_operator_token(console, text) {
         return Err(Failure::text(
             "-join-token: this token already has another use, and every client machine would get \
              it: create a separate token",
         ));
     }
     Ok(Some(secret))
+}
+
+/// True if the environment gives `secret` to the operator's commands, directly or in a file.
+fn is_operator_token(console: &Console, secret: &str) -> bool {
+    let in_variable = console.variable("CONSUL_HTTP_TOKEN");
+    let in_file = console
+        .variable("CONSUL_HTTP_TOKEN_FILE")
+        .and_then(|path| std::fs::read_to_string(path).ok());
+    // A file may have a byte order mark or a line break around the secret.
+    let mut tokens = in_variable.iter().chain(&in_file);
+    tokens.any(|token| token.contains(secret))
 }
 
 /// Writes `secret` into `plan`, and into the existing files that hold the join token. Returns true

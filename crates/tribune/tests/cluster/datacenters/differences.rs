@@ -108,7 +108,7 @@ See docs/user/datacenters/copies.md
     );
     assert_has(
         &sites.command("operator copies", "").unwrap(),
-        "No copy keeps a row that differs from its source\n\nThere are no replication conflicts.",
+        "No copy keeps a row that differs from its source",
     );
     wait_until_equal("the end of the warning in the source", &false, || {
         let problems = send(home, "root", "GET", "/v1/status/problems", "")?;

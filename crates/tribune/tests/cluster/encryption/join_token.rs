@@ -198,6 +198,16 @@ fn a_token_that_cannot_be_used_changes_nothing() {
         assert_eq!(files_containing(&out, &old_secret), holders);
     }
 
+    fs::write(dir.join("token"), format!("{root}\r\n")).unwrap();
+    let output = command(program_path())
+        .args(["setup", "-out=out", &format!("-join-token={root}")])
+        .env("CONSUL_HTTP_TOKEN_FILE", "token")
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    assert_eq!(files_containing(&out, &old_secret), holders);
+
     fs::write(out.join("clients/agent.hcl"), "auto_encrypt { tls = true }").unwrap();
     let errors = try_run(dir, &format!("setup -out=out -join-token={SECRET}")).unwrap_err();
     assert!(errors.contains("contains no join token"), "{errors}");
