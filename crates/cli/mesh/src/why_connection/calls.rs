@@ -67,12 +67,14 @@ pub(super) fn troubled_nodes(activities: &ActivityList, call: Call<'_>) -> BTree
     failing.map(|(node, _)| node.to_owned()).collect()
 }
 
-/// Returns each agent's node, with what it has reported about calls from the source.
+/// Returns each agent's node, with what it has reported about calls from the source. The last
+/// report of an agent that has gone silent is left out, because it may be old.
 fn reported_calls<'a>(
     activities: &'a ActivityList,
     call: Call<'a>,
 ) -> impl Iterator<Item = (&'a str, &'a ActivityReport)> {
-    activities.reports.iter().flat_map(move |known| {
+    let current = activities.reports.iter().filter(|known| !known.is_silent);
+    current.flat_map(move |known| {
         let is_of_source = move |row: &&ActivityReport| {
             row.activity.part == Part::MeshCalls
                 && row.activity.name.eq_ignore_ascii_case(call.source)
@@ -283,6 +285,22 @@ mod tests {
             target: &target,
         });
         ObservedCalls { rows: vec![row] }
+    }
+
+    #[test]
+    fn the_last_report_of_a_silent_agent_does_not_count() {
+        let troubled = |is_silent: bool| {
+            let activity = r#"{"Activity": {"Part": "mesh-calls", "Name": "web"}, "Failing": {}}"#;
+            let report = format!(r#"{{"Activities": [{activity}]}}"#);
+            let known = format!(r#"{{"Report": {report}, "AgeMs": 0, "IsSilent": {is_silent}}}"#);
+            let list = format!(r#"{{"Reports": [{known}]}}"#);
+            let call = Call {
+                source: "web",
+                destination: "api",
+            };
+            troubled_nodes(&ActivityList::from_json(list.as_bytes()).unwrap(), call).len()
+        };
+        assert_eq!([false, true].map(troubled), [1, 0]);
     }
 
     #[test]
