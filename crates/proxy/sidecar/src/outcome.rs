@@ -14,14 +14,11 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use tribune_balancer::proxy::{Failure, FaultKind};
+use tribune_balancer::proxy::{Failure, FaultKind, PATIENCE_MIN};
 use tribune_state::mesh_traffic::FailureCause;
 
 use crate::counters::{Counters, SentCounters};
 
-/// A client that disconnects after waiting this long counts as a timeout. One that disconnects
-/// sooner has merely cancelled its request, as clients with hedged requests do.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Tracks whether one call through this proxy has succeeded or failed, so that the result is added

@@ -5,7 +5,7 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
 use super::reply::Reply;
-use super::tally::{Fault, FaultKind};
+use super::tally::{Fault, FaultKind, is_failure_status};
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
@@ -86,7 +86,7 @@ impl Refusal {
         if let Some(fault) = &self.fault {
             return Some(Fault::clone(fault));
         }
-        let has_failed = self.status.is_server_error() && !self.is_cancelled;
+        let has_failed = is_failure_status(self.status) && !self.is_cancelled;
         has_failed.then(|| Fault::new(FaultKind::Other, &self.text))
     }
 

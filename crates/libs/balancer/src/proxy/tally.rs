@@ -7,10 +7,16 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use hyper::StatusCode;
+
 /// Counts the requests or TCP connections of one route or service.
 #[derive(Debug, Default)]
 pub struct Tally {
-    served: AtomicU64,
+    /// This only grows, so that a waiting request can tell whether others have been served.
+    served_total: AtomicU64,
+    /// The part of `served_total` that `take` has already returned.
+    served_taken: AtomicU64,
+    refused: AtomicU64,
     failed: Mutex<Failed>,
 }
 
@@ -24,7 +30,18 @@ impl Tally {
     /// Counts a request that has received the response that it should, even if that is a 4xx.
     #[inline]
     pub fn count_served(&self) {
-        self.served.fetch_add(1, Relaxed);
+        self.served_total.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a request that the balancer has refused on purpose, or that its client has aborted.
+    /// It is reported as served, but is no sign that the instances respond.
+    pub(super) fn count_refused(&self) {
+        self.refused.fetch_add(1, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn served_total(&self) -> u64 {
+        self.served_total.load(Relaxed)
     }
 
     pub fn count_failed(&self, fault: Fault) {
@@ -35,7 +52,9 @@ impl Tally {
 
     /// Returns what has been counted since the previous call, or `None` if nothing has.
     pub fn take(&self) -> Option<Traffic> {
-        let served = self.served.swap(0, Relaxed);
+        let total = self.served_total();
+        let taken = self.served_taken.fetch_max(total, Relaxed);
+        let served = total.saturating_sub(taken) + self.refused.swap(0, Relaxed);
         let Failed { count, last } = std::mem::take(&mut *self.failed());
         (served > 0 || count > 0).then_some(Traffic {
             served,
@@ -47,6 +66,15 @@ impl Tally {
     fn failed(&self) -> MutexGuard<'_, Failed> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns true if `status` says that the server has failed. 501 and 505 do not: any client can get
+/// them from a healthy server, by choosing a method or a version that it does not support.
+#[inline]
+pub(super) fn is_failure_status(status: StatusCode) -> bool {
+    status.is_server_error()
+        && status != StatusCode::NOT_IMPLEMENTED
+        && status != StatusCode::HTTP_VERSION_NOT_SUPPORTED
 }
 
 /// What a [`Tally`] has counted.

@@ -40,9 +40,11 @@ fn answers_with<const STATUS: u16>(_: usize, stream: TcpStream) {
 
 #[test]
 fn a_request_fails_only_if_its_client_gets_a_server_error() {
-    let cases: [(&[Behaviour], _); 6] = [
+    let cases: [(&[Behaviour], _); 8] = [
         (&[answers], None),
         (&[answers_with::<404>], None),
+        (&[answers_with::<501>], None),
+        (&[answers_with::<505>], None),
         (&[breaks_off, answers], None),
         (&[answers_with::<500>], Some(FaultKind::Status(500))),
         (&[breaks_off], Some(FaultKind::ConnectionLost)),
@@ -87,4 +89,25 @@ fn a_client_that_gives_up_on_a_hanging_instance_is_a_failure() {
     }
     let fault = next_traffic(&world).last_fault.unwrap();
     assert_eq!(fault.kind, FaultKind::TimedOut);
+}
+
+#[test]
+fn a_client_that_gives_up_while_others_are_served_is_not_a_failure() {
+    let tally = std::sync::Arc::<Tally>::default();
+    tally.count_served();
+    let [overtaken, alone] = [(); 2].map(|()| crate::proxy::progress::Progress::begin());
+    overtaken.count_in(&tally);
+    tally.count_served();
+    alone.count_in(&tally);
+    tally.count_refused();
+    assert_eq!(tally.take().unwrap().served, 3);
+
+    let began = Instant::now();
+    while began.elapsed() < PATIENCE_MIN {
+        std::thread::park_timeout(PATIENCE_MIN);
+    }
+    overtaken.note_departure(None);
+    assert_eq!(tally.take(), None);
+    alone.note_departure(None);
+    assert_eq!(tally.take().unwrap().failed, 1);
 }
