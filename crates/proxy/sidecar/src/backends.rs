@@ -33,6 +33,10 @@ use crate::tls::{Expected, Identity, TargetTls};
 
 /// Stands for the id of a prepared query in messages.
 pub(crate) const QUERY_WITHOUT_NAME: &str = "a prepared query";
+/// Stands for a [lookup failure](Planned::lookup_failure) in responses. The failure itself may name
+/// datacenters, permissions and tokens, which are only for the operator.
+pub(crate) const UNREADABLE_TEXT: &str =
+    "the instances of the service are not known: the proxy cannot read the catalog";
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// How long the proxy waits for the head of a response, and how long an upload may stall. A route's
 /// `RequestTimeout` replaces this limit if it is longer. The limit is generous, so that the

@@ -382,10 +382,8 @@ impl Acceptor for Listener {
             "the proxy accepted a connection"
         );
         if tls.is_some_and(responder::is_probe) {
-            return Some(ConnectionHandler::Http(Rc::new(Responder {
-                virtual_host: virtual_host.clone(),
-                caller: caller?.service,
-            })));
+            let responder = Responder::new(virtual_host.clone(), caller?.service);
+            return Some(ConnectionHandler::Http(Rc::new(responder)));
         }
         let peer = Peer {
             addresses,

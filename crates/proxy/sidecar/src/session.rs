@@ -29,9 +29,10 @@ use tribune_balancer::proxy::{Failure, Refusal, Reply, Tally};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision as Intention};
+use tribune_outcomes::Cause;
 
 use crate::access_log::Access;
-use crate::backends::Planned;
+use crate::backends::{Planned, UNREADABLE_TEXT};
 use crate::counters::Counters;
 use crate::headers::{HeaderChanges, Sender};
 use crate::listener::{Listener, VirtualHost, VirtualHosts};
@@ -527,6 +528,18 @@ fn deny_all() -> Arc<Intention> {
     Arc::default()
 }
 
+/// Returns what a client is told if the agent cannot read the instances of its target. Only the
+/// application behind this proxy learns whether the proxy's token is the cause.
+fn unreadable_text(role: Role, cause: &Cause) -> &'static str {
+    match (role, cause) {
+        (Role::Upstream, Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }) => {
+            "the token of this proxy is refused, or may not read the service's instances; see \
+             `tribune why connection`"
+        }
+        _ => UNREADABLE_TEXT,
+    }
+}
+
 fn allows(intention: &Intention, head: &Parts) -> bool {
     with_request(head, |request| intention.allows_request(request))
 }
@@ -576,7 +589,8 @@ impl TcpHandler for Connection {
 
 impl OpenExchange {
     /// Refuses a call whose target has no instance because the agent cannot read them. The balancer
-    /// would claim that the catalog has none, whereas `failure` has the true reason.
+    /// would claim that the catalog has none, whereas `failure` has the true reason. That reason
+    /// goes to the logs and the reports, and not to the client.
     #[cold]
     fn refuse_unreadable(&self, planned: &Planned, failure: &tribune_outcomes::Failure) -> Refusal {
         let connection_counters = &self.connection.counters;
@@ -586,7 +600,8 @@ impl OpenExchange {
         let status = StatusCode::SERVICE_UNAVAILABLE;
         self.fail(Failure::NoInstance);
         self.answer(status, &mut HeaderMap::new(), &failure.error);
-        Refusal::new(status, &failure.error)
+        let text = unreadable_text(self.connection.role, &failure.cause);
+        Refusal::new(status, text)
     }
 
     fn revoke(&self) {

@@ -12,11 +12,14 @@ use tribune_client::tls::Credentials;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{self, Plan, Role, Route, Rule, Source, SourceKind, Split, Target};
+use tribune_mesh_model::stream::UnreadableInstances;
+use tribune_outcomes::{Cause, Failure, TokenUse};
 use tribune_sorted::SortedMap;
 
-use crate::backends::Backends;
+use crate::backends::{Backends, UNREADABLE_TEXT};
 use crate::listener::{Listener, VirtualHosts};
 use crate::monitor::Monitor;
+use crate::probe::responder::Responder;
 use crate::session::{Connection, Peer};
 use crate::test_ca::TestCa;
 use crate::tls::{Identity, is_missing_certificate};
@@ -38,6 +41,15 @@ fn outside_plan() -> Plan {
 
 /// The virtual hosts of a gateway for db, one for each of these server names.
 fn virtual_hosts(server_names: &[&str], rule: &Rule) -> Arc<VirtualHosts> {
+    virtual_hosts_with(Role::Inbound, Backends::default(), server_names, rule)
+}
+
+fn virtual_hosts_with(
+    role: Role,
+    mut backends: Backends,
+    server_names: &[&str],
+    rule: &Rule,
+) -> Arc<VirtualHosts> {
     let site = |server_name: &&str| {
         let splits = vec![Split {
             weight: 1,
@@ -58,11 +70,12 @@ fn virtual_hosts(server_names: &[&str], rule: &Rule) -> Arc<VirtualHosts> {
     };
     let sites = server_names.iter().map(site).collect();
     let planned = plan::Listener {
+        role,
         sites,
         ..plan::Listener::default()
     };
     let plan = outside_plan();
-    let backends = Backends::default().replace(&plan, None, &Monitor::new("gateway"));
+    let backends = backends.replace(&plan, None, &Monitor::new("gateway"));
     Arc::new(VirtualHosts::new(
         &planned,
         &plan.http,
@@ -93,7 +106,10 @@ struct OpenConnection {
 
 impl OpenConnection {
     fn new() -> OpenConnection {
-        let virtual_hosts = virtual_hosts(&["db.", "v1.db."], &allow_all());
+        OpenConnection::to(virtual_hosts(&["db.", "v1.db."], &allow_all()))
+    }
+
+    fn to(virtual_hosts: Arc<VirtualHosts>) -> OpenConnection {
         let listener = Listener::new(virtual_hosts.clone(), Monitor::new("gateway").into());
         let address = "127.0.0.1:1".parse().unwrap();
         let peer = Peer {
@@ -109,7 +125,7 @@ impl OpenConnection {
         let virtual_host = virtual_hosts.find("v1.db.").unwrap();
         let connection = Rc::new(Connection::new(
             &listener,
-            Role::Inbound,
+            virtual_hosts.role,
             virtual_host,
             peer,
         ));
@@ -198,6 +214,63 @@ fn the_streams_to_a_removed_subset_finish_under_the_intentions_of_its_service() 
     assert!(!open.is_closed_by(virtual_hosts(&["db."], &allow_all_but("/prices"))));
     assert!(is_revoked(&stream));
     assert!(open.is_closed_by(virtual_hosts(&[], &allow_all())));
+}
+
+/// The virtual host `v1.db.`, whose instances the agent cannot read because of `cause`.
+fn unreadable_hosts(role: Role, cause: Cause) -> Arc<VirtualHosts> {
+    let mut backends = Backends::default();
+    backends.note_unreadable(UnreadableInstances {
+        source: outside_plan().targets.remove(0).source,
+        failure: Failure::new(cause, &"AccessorID 1234 lacks a permission in dc2"),
+    });
+    virtual_hosts_with(role, backends, &["v1.db."], &allow_all())
+}
+
+#[test]
+fn no_client_reads_the_error_of_a_lookup_and_only_a_local_one_learns_of_the_token() {
+    let text = |role, cause| {
+        let open = OpenConnection::to(unreadable_hosts(role, cause));
+        let (mut head, ()) = Request::new(()).into_parts();
+        let decision = open
+            .connection
+            .route(Some(&mut head), [127, 0, 0, 1].into());
+        let refusal = decision.err().unwrap();
+        assert_eq!(refusal.status, StatusCode::SERVICE_UNAVAILABLE);
+        refusal.text().to_owned()
+    };
+    let denied = Cause::PermissionDenied {
+        token: TokenUse::Proxy,
+    };
+    for role in [Role::Ingress, Role::TlsIngress, Role::Inbound] {
+        assert_eq!(text(role, denied.clone()), UNREADABLE_TEXT);
+    }
+    assert_eq!(text(Role::Upstream, Cause::Unknown), UNREADABLE_TEXT);
+    let local = text(Role::Upstream, denied);
+    assert!(
+        local.contains("token") && !local.contains("1234"),
+        "{local}"
+    );
+}
+
+fn responder() -> Rc<Responder> {
+    let virtual_hosts = unreadable_hosts(Role::Inbound, Cause::Unknown);
+    let virtual_host = virtual_hosts.find("v1.db.").unwrap().clone();
+    Rc::new(Responder::new(virtual_host, "web".to_owned()))
+}
+
+#[tokio::test]
+async fn a_probe_connection_gets_one_answer_without_the_error_of_a_lookup() {
+    let responder = responder();
+    let steps = responder.run_once().await.unwrap();
+    assert_eq!(steps.last().unwrap().detail, UNREADABLE_TEXT);
+    assert!(responder.run_once().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_connection_is_closed_even_if_it_sends_nothing() {
+    let closing = responder().revoked();
+    let time_max = std::time::Duration::from_secs(10);
+    assert!(tokio::time::timeout(time_max, closing).await.is_ok());
 }
 
 #[test]

@@ -102,7 +102,7 @@ async fn test_listener(port: PortState) -> Result<ProbeStep, ProbeStep> {
     Ok(ProbeStep::passed(Stage::Listener, detail))
 }
 
-/// Why a target has no instance to probe, in the words that a real call would get.
+/// Why a target has no instance to probe.
 struct NoInstance(String);
 
 impl NoInstance {

@@ -3,24 +3,27 @@
 //!
 //! Invariant: a caller that the intention denies learns nothing about the application.
 
+use std::cell::Cell;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::http::request::Parts;
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::{Instant, timeout_at};
-use tribune_balancer::proxy::Reply;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tribune_balancer::proxy::router::{
     ClientAddress, Decision, Dispatch, Handler, MaybePending, ProxyMode,
 };
+use tribune_balancer::proxy::{Refusal, Reply};
 use tribune_mesh_model::inspection::{ProbeStep, Stage, StepResult};
 
 use super::dial::Dial;
-use super::{PROTOCOL, SERVER_NAME_END, instance_addresses, worst_of};
-use crate::backends::Planned;
+use super::{PROBE_TIME_MAX, PROTOCOL, SERVER_NAME_END, instance_addresses, worst_of};
+use crate::backends::{Planned, UNREADABLE_TEXT};
 use crate::listener::VirtualHost;
 
 /// The time for connecting to the application. The source's proxy waits longer than this.
@@ -41,11 +44,16 @@ pub(crate) fn is_probe(tls: &ServerConnection) -> bool {
     tls.alpn_protocol() == Some(PROTOCOL)
 }
 
-/// Answers the probes on one connection. It forwards nothing.
+/// Answers the probe on one connection. It forwards nothing.
+///
+/// The intentions are those from the time of connecting. So the connection gets only one answer,
+/// and lasts no longer than its source waits for that.
 pub(crate) struct Responder {
-    pub virtual_host: Arc<VirtualHost>,
+    virtual_host: Arc<VirtualHost>,
     /// The service in the client's certificate.
-    pub caller: String,
+    caller: String,
+    closes_at: Instant,
+    has_run: Cell<bool>,
 }
 
 impl Handler for Responder {
@@ -60,19 +68,43 @@ impl Handler for Responder {
         _: Dispatch<'a>,
     ) -> MaybePending<'a> {
         MaybePending::Pending(Box::pin(async move {
-            let mut steps = Vec::new();
-            match self.test_intention() {
-                Ok(passed) => steps.extend([passed, self.test_application().await]),
-                Err(failed) => steps.push(failed),
-            }
+            let steps = self.run_once().await?;
             // Encoding fails only for maps whose keys are not strings, and a step has none.
             let json = serde_json::to_vec(&steps).unwrap_or_default();
-            Ok(Decision::Respond(Reply::text(StatusCode::OK, json)))
+            let reply = Reply::text(StatusCode::OK, json)
+                .with_header(CONNECTION, HeaderValue::from_static("close"));
+            Ok(Decision::Respond(reply))
         }))
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(sleep_until(self.closes_at))
     }
 }
 
 impl Responder {
+    pub fn new(virtual_host: Arc<VirtualHost>, caller: String) -> Responder {
+        Responder {
+            virtual_host,
+            caller,
+            closes_at: Instant::now() + PROBE_TIME_MAX,
+            has_run: Cell::new(false),
+        }
+    }
+
+    /// Tests the intention and the application. Any later request is refused, because a client can
+    /// send one over HTTP/2 in spite of `Connection: close`.
+    pub async fn run_once(&self) -> Result<Vec<ProbeStep>, Refusal> {
+        if self.has_run.replace(true) {
+            let text = "each probe needs a connection of its own";
+            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, text));
+        }
+        Ok(match self.test_intention() {
+            Ok(passed) => vec![passed, self.test_application().await],
+            Err(failed) => vec![failed],
+        })
+    }
+
     fn test_intention(&self) -> Result<ProbeStep, ProbeStep> {
         let intention = self.virtual_host.policy.of(&self.caller);
         let name = &intention.name;
@@ -95,6 +127,9 @@ impl Responder {
             let detail = "the destination's proxy has no usable target: see its log";
             return ProbeStep::failed(Stage::Application, detail);
         };
+        if target.lookup_failure().is_some() {
+            return ProbeStep::failed(Stage::Application, UNREADABLE_TEXT);
+        }
         let addresses = match instance_addresses(target) {
             Ok(addresses) => addresses,
             Err(why) => return why.at(Stage::Application),
