@@ -18,6 +18,7 @@ use hyper::header::HeaderValue;
 use tokio::sync::watch;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::Selection;
+use tribune_balancer::proxy::router::now;
 use tribune_balancer::proxy::{Rules, original_client};
 use tribune_cert_store::CertificateStore;
 use tribune_routes::explain::LeftOutInstances;
@@ -152,9 +153,11 @@ impl Edge {
         // without instances only if no such period is running.
         let is_gone = rows.is_empty() && !may_come_back;
         if is_gone {
-            self.shared.lost_routes.add(&changes.routes_removed);
+            self.shared
+                .lost_routes
+                .add(service, &changes.routes_removed);
         } else {
-            self.shared.lost_routes.forget(service);
+            self.shared.lost_routes.note_present(service, &rows);
         }
         let declared = if is_gone { None } else { Some(rows) };
         state.backends.set_declared(service, declared);
@@ -227,7 +230,11 @@ impl Edge {
 
     /// Returns the routes that have recently disappeared with the last instance of their service.
     pub fn lost_routes(&self) -> Vec<Arc<Entry>> {
-        self.shared.lost_routes.current()
+        self.lost_routes_at(now())
+    }
+
+    pub(crate) fn lost_routes_at(&self, now: Duration) -> Vec<Arc<Entry>> {
+        self.shared.lost_routes.current(now)
     }
 
     pub fn table(&self) -> Table {

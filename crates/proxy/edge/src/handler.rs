@@ -107,7 +107,7 @@ impl<'a> RequestHandler<'a> {
                 self.dispatch.watch(exchange.clone());
             }
         }
-        if probe::take_mark(head) {
+        if probe::take_mark(head, self.client_ip) {
             let exchange = self.exchange.get_or_insert_default();
             exchange.mark_as_probe();
             self.dispatch.watch(exchange.clone());

@@ -1,15 +1,33 @@
 //! Tells a probe from `tribune why url -try` how far it has come. A probe takes the same path as
-//! any other request, and learns only what the body of an error response would tell it.
+//! any other request.
+//!
+//! Invariant: only a client on a private network learns the stage, because the stage reveals routes
+//! that a fixed response or a middleware hides.
+
+use std::net::IpAddr;
 
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
 use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage};
 
-/// Returns true if the request is a probe, and removes the header that says so.
+use crate::forwarded;
+
+/// Removes the header that marks a probe. Returns true if the request had it, and its client may
+/// learn the stage.
 #[inline]
-pub(crate) fn take_mark(head: &mut Parts) -> bool {
+pub(crate) fn take_mark(head: &mut Parts, client: IpAddr) -> bool {
     head.method == Method::HEAD && head.headers.remove(PROBE_HEADER).is_some()
+        && is_private(client)
+        // Behind a proxy that is not trusted, `client` is that proxy's private address.
+        && forwarded::earlier_hops(head).all(is_private)
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_loopback() || address.is_private(),
+        IpAddr::V6(address) => address.is_loopback() || address.is_unique_local(),
+    }
 }
 
 /// Adds the stage and the balancer's own error, if any, to the response to a probe.

@@ -4,7 +4,7 @@
 //! 404. `LostRoutes` remembers such routes for a while, so that these requests count as failures of
 //! that service, and not as requests for a page that never existed.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tribune_balancer::proxy::{Fault, FaultKind, Traffic};
 use tribune_routes::model::{Action, Request};
 use tribune_routes::table::Entry;
 
+use crate::backends::Rows;
 use crate::lock;
 use crate::plan::Plan;
 use crate::shared::Shared;
@@ -22,8 +23,8 @@ const LOST_ROUTES_MAX: usize = 64;
 /// How long a route is remembered if its service was unhealthy when it was removed, as after a
 /// crash.
 const CRASHED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How long a route is remembered if its service was healthy. It was then probably retired on
-/// purpose, and crawlers may go on asking for it for months.
+/// How long a route is remembered if its service was healthy or in maintenance mode. It was then
+/// probably retired on purpose, and crawlers may go on asking for it for months.
 const RETIRED_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The requests of one route for one service.
@@ -51,7 +52,7 @@ pub(crate) fn take(shared: &Shared) -> Vec<RouteTraffic> {
     for entry in routing.table.entries() {
         take_of_route(entry, &mut counted);
     }
-    for entry in shared.lost_routes.current() {
+    for entry in shared.lost_routes.current(now()) {
         take_of_route(&entry, &mut counted);
     }
     counted
@@ -102,6 +103,9 @@ fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
 pub(crate) struct LostRoutes {
     /// The oldest comes first.
     routes: Mutex<VecDeque<LostRoute>>,
+    /// The services whose last known instances were all in maintenance mode. A service stays here
+    /// only as long as its routes.
+    in_maintenance: Mutex<HashSet<String>>,
 }
 
 struct LostRoute {
@@ -110,7 +114,24 @@ struct LostRoute {
 }
 
 impl LostRoutes {
-    pub fn add(&self, removed: &[Arc<Entry>]) {
+    /// Notes the current instances of a service that still has its routes. `rows` is empty while
+    /// their agent may only be restarting.
+    pub fn note_present(&self, service: &str, rows: &Rows) {
+        self.forget(service);
+        if rows.is_empty() {
+            return;
+        }
+        let mut in_maintenance = lock(&self.in_maintenance);
+        if rows.are_all_in_maintenance() {
+            in_maintenance.insert(service.to_owned());
+        } else {
+            in_maintenance.remove(service);
+        }
+    }
+
+    /// Remembers the routes that were `removed` with the last instance of `service`.
+    pub fn add(&self, service: &str, removed: &[Arc<Entry>]) {
+        let was_in_maintenance = lock(&self.in_maintenance).remove(service);
         let mut routes = lock(&self.routes);
         for entry in removed {
             if !matches!(entry.route.action, Action::Forward(_)) {
@@ -119,7 +140,7 @@ impl LostRoutes {
             if routes.len() >= LOST_ROUTES_MAX {
                 routes.pop_front();
             }
-            let time = if entry.is_down() {
+            let time = if entry.is_down() && !was_in_maintenance {
                 CRASHED_TIME_MAX
             } else {
                 RETIRED_TIME_MAX
@@ -149,9 +170,8 @@ impl LostRoutes {
     }
 
     /// Forgets the routes whose time is over, and returns the others.
-    pub fn current(&self) -> Vec<Arc<Entry>> {
+    pub fn current(&self, now: Duration) -> Vec<Arc<Entry>> {
         let mut routes = lock(&self.routes);
-        let now = now();
         routes.retain(|lost| now < lost.forget_at);
         routes.iter().map(|lost| lost.entry.clone()).collect()
     }

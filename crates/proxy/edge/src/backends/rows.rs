@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL};
-use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
+use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, is_maintenance};
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
 use tribune_ordering::{CollectOrdered as _, Order as _};
@@ -124,6 +124,14 @@ impl Rows {
 
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// True if every instance is in maintenance mode, by itself or with its node.
+    pub fn are_all_in_maintenance(&self) -> bool {
+        self.contents().all(|RowContents { row, .. }| {
+            let mut checks = row.checks.iter();
+            checks.any(|check| is_maintenance(&check.check_id))
+        })
     }
 
     fn contents(&self) -> impl Iterator<Item = &RowContents> + Clone {

@@ -1,6 +1,8 @@
 //! Which requests count as failures of a route, and what a probe learns.
 
+use tribune_api::health::{HealthCheck, STATUS_CRITICAL};
 use tribune_balancer::proxy::FaultKind;
+use tribune_balancer::proxy::router::now;
 
 use super::*;
 
@@ -91,5 +93,52 @@ async fn a_probe_learns_the_stage_at_which_it_ends() {
         let mut head = String::new();
         stream.read_to_string(&mut head).await.unwrap();
         assert_eq!(value(&head, "tribune-probe-stage"), Some(stage), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_client_on_a_private_network_learns_the_stage() {
+    let routes = json!([{ "path": "/hidden", "respond": { "status": 404 } }]);
+    for trusted in [vec!["127.0.0.1"], vec![]] {
+        let front = Front::start(json!({ "routes": routes, "trusted_proxies": trusted }));
+        for (client, stage) in [
+            ("10.0.0.1", Some("middleware")),
+            ("fd00::1", Some("middleware")),
+            ("192.0.2.1", None),
+            ("10.0.0.1, 2001:db8::1", None),
+        ] {
+            let headers = format!("connection: close\ntribune-probe: 1\nx-forwarded-for: {client}");
+            let mut stream = front.begin("HEAD", "t/hidden", &headers).await;
+            let mut head = String::new();
+            stream.read_to_string(&mut head).await.unwrap();
+            assert_eq!(
+                value(&head, "tribune-probe-stage"),
+                stage,
+                "{client}: {head}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_the_route_of_a_crashed_service_is_still_missed_after_an_hour() {
+    let web = Echo::start("web-1").await;
+    for (critical_checks, missed) in [
+        (vec![], 0),
+        (vec!["http"], 1),
+        (vec!["_service_maintenance:web-1"], 0),
+        (vec!["http", "_node_maintenance"], 0),
+    ] {
+        let front = Front::start(json!({ "routes_from_tags": true }));
+        let mut row = web.row("web", &["urlprefix-/web"]);
+        row.checks.extend(critical_checks.iter().map(|id| {
+            let check = json!({ "CheckID": id, "Status": STATUS_CRITICAL }).to_string();
+            serde_json::from_str::<HealthCheck>(&check).unwrap()
+        }));
+        front.register("web", &[row]);
+        front.register("web", &[]);
+        assert_eq!(front.edge.lost_routes().len(), 1);
+        let later = front.edge.lost_routes_at(now() + Duration::from_secs(3600));
+        assert_eq!(later.len(), missed, "{critical_checks:?}");
     }
 }
