@@ -114,30 +114,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         print_addresses(console, &balancing.running);
 
         let mut tasks = JoinSet::new();
-        if let Some(address) = flags.text("status-listen") {
-            let listener = listen_for_status(address).await?;
-            tasks.spawn(boxed(async move {
-                status::serve(listener, observers, &telemetry).await
-            }));
-        }
+        let serving = async {
+            if let Some(address) = flags.text("status-listen") {
+                let listener = listen_for_status(address).await?;
+                tasks.spawn(boxed(async move {
+                    status::serve(listener, observers, &telemetry).await
+                }));
+            }
 
-        let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
-        let mut stop_signals = Ends::listen().map_err(signal_failure)?;
-        loop {
-            let new_configs = tokio::select! {
-                _ = reload_signals.recv() => settings::read(flags),
-                location = balancing.wait_for_new_location() => {
-                    balancing.location = location;
-                    Ok(balancing.configs.clone())
-                }
-                () = stop_signals.next() => break,
-            };
-            let outcome = match new_configs {
-                Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
-                Err(failure) => Err(failure),
-            };
-            report_reload(console, reloaded_part(flags), outcome);
-        }
+            reload_until_stopped(console, flags, &mut balancing).await
+        };
+        let mut stop_signals = match serving.await {
+            Ok(stop_signals) => stop_signals,
+            Err(failure) => {
+                // Without an orderly stop, the servers would go on waiting for reports.
+                balancing.stop().await;
+                return Err(failure);
+            }
+        };
 
         // A second signal ends the process without waiting for open requests.
         tokio::select! {
@@ -150,6 +144,32 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     });
     log.flush();
     result
+}
+
+/// Applies the configuration again whenever that is needed, until the first signal to stop. Returns
+/// the source of further such signals.
+async fn reload_until_stopped(
+    console: &mut Console,
+    flags: &Parsed,
+    balancing: &mut Balancing,
+) -> Result<Ends, Failure> {
+    let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
+    let mut stop_signals = Ends::listen().map_err(signal_failure)?;
+    loop {
+        let new_configs = tokio::select! {
+            _ = reload_signals.recv() => settings::read(flags),
+            location = balancing.wait_for_new_location() => {
+                balancing.location = location;
+                Ok(balancing.configs.clone())
+            }
+            () = stop_signals.next() => return Ok(stop_signals),
+        };
+        let outcome = match new_configs {
+            Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
+            Err(failure) => Err(failure),
+        };
+        report_reload(console, reloaded_part(flags), outcome);
+    }
 }
 
 fn print_addresses(console: &mut Console, balancers: &LoadBalancers) {

@@ -2,6 +2,7 @@
 //! receipt may contain inquiries about the routes, which are answered in requests of their own.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use hyper::Method;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tribune_agent::load_balancers::status::Observers;
 use tribune_base::task::boxed;
 use tribune_client::raw::Fetched;
@@ -21,12 +22,14 @@ use tribune_routes::inquiry::{ANSWER_PATH, OpenInquiry, REPORT_PATH, Receipt};
 
 /// How long the last report may delay the end of the process, and an answer the next one.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
+/// The pause before the last report is sent again.
+const LAST_REPORT_PAUSE: Duration = Duration::from_millis(100);
 /// The most inquiries that wait for their answers. Further ones are dropped.
 const INQUIRIES_MAX: usize = 32;
 
 /// The tasks that report and answer.
 pub(super) struct Reports {
-    client: Client,
+    channel: Arc<Channel>,
     reporter: Reporter,
     tasks: JoinSet<()>,
 }
@@ -42,22 +45,23 @@ impl Reports {
             id: format!("{} at {address}", machine.to_string_lossy()),
         };
         let (inquiries, received) = mpsc::channel(INQUIRIES_MAX);
-        let channel = Channel {
+        let channel = Arc::new(Channel {
             client: client.clone(),
             inquiries,
             has_warned: AtomicBool::new(false),
-        };
+        });
+        let own_channel = channel.clone();
         let outcomes = observers.outcomes().clone();
         let own_reporter = reporter.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(boxed(async move {
-            let send = |report| Box::pin(channel.send(report)) as _;
+            let send = |report| Box::pin(own_channel.send(report)) as _;
             keep_reporting(&outcomes, &own_reporter, &send).await;
         }));
         let answering = keep_answering(client.clone(), observers.clone(), received);
         tasks.spawn(boxed(answering));
         Reports {
-            client: client.clone(),
+            channel,
             reporter,
             tasks,
         }
@@ -66,9 +70,16 @@ impl Reports {
     /// Tells the servers that this process stops on purpose.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
-        let last = Report::last_of(self.reporter).into_json();
-        let sending = put(&self.client, REPORT_PATH.to_owned(), last);
+        let last = Report::last_of(self.reporter);
+        let sending = send_until_answered(|| self.channel.send(last.clone()));
         let _ = timeout(REQUEST_TIME_MAX, sending).await;
+    }
+}
+
+/// Repeats `send` until the report is accepted or refused. It can fail during an election.
+async fn send_until_answered<F: Future<Output = Delivery>>(mut send: impl FnMut() -> F) {
+    while send().await == Delivery::Failed {
+        sleep(LAST_REPORT_PAUSE).await;
     }
 }
 
@@ -146,4 +157,18 @@ async fn put(client: &Client, target: String, body: Vec<u8>) -> Result<Fetched, 
         body: body.into(),
     };
     request.send_with(client.clone()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_report_is_sent_until_it_is_accepted_or_refused() {
+        for answer in [Delivery::Accepted, Delivery::Refused] {
+            let mut deliveries = [Delivery::Failed, Delivery::Failed, answer].into_iter();
+            send_until_answered(|| std::future::ready(deliveries.next().unwrap())).await;
+            assert_eq!(deliveries.next(), None);
+        }
+    }
 }

@@ -133,6 +133,23 @@ fn a_separate_balancer_reports_through_its_agent_until_it_stops() {
 }
 
 #[test]
+fn a_separate_balancer_that_cannot_open_its_status_port_withdraws_its_report() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let address = new_address();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let listen = format!("-listen={address}");
+    let status = format!("-status-listen={}", taken.local_addr().expect("an address"));
+    let mut lb = start_lb(agent.http, &["-service=web", &listen, &status]);
+    let is_known = || {
+        let reports = agent.get("/v1/status/activity")?;
+        Ok(reports.contains(&address.to_string()))
+    };
+    wait_until_equal("the report", &true, is_known).expect("its arrival");
+    lb.wait_for_log("cannot listen on").expect("the error");
+    wait_until_equal("the report", &false, is_known).expect("its end");
+}
+
+#[test]
 fn a_report_cannot_speak_for_an_agent_or_be_of_any_size() {
     let agent = start(&AgentCommand::dev(program_path()));
     let path = "/v1/agent/load-balancers/report";
