@@ -353,8 +353,8 @@ impl Subject {
         }
     }
 
-    /// Records that a mesh proxy has rejected a kind of resource with an error, or with `None`, that
-    /// it accepts everything again.
+    /// Records that a mesh proxy has rejected a kind of resource with an error, or with `None`,
+    /// that it accepts everything again.
     pub fn report_rejection(&self, rejection: Option<(&String, &String)>) {
         if self.is_proxy()
             && let Some(subscription) = self.subscriptions.get(&self.id)

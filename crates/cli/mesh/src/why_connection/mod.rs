@@ -37,9 +37,9 @@ pub const COMMAND: Command = Command {
     arguments: "[options] SOURCE DESTINATION",
     help: "
 Checks each step of a call through the mesh: the upstream, the discovery
-chain, the healthy sidecars, their certificates and the intention. It also asks
-the sidecars of SOURCE what they really have, and how their calls have ended.
-The command exits with 2 if a step fails, or if real calls are failing.
+chain, the healthy sidecars, their certificates and the intention. It also
+asks the sidecars of SOURCE what they really have, and how their calls have
+ended. The command exits with 2 if a step fails, or if real calls fail.
 
     $ {program} why connection web db
 

@@ -82,6 +82,9 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         // These refuse parameters that they do not know.
         return (format!("{pattern}{rest}?pretty"), body);
     }
+    if pattern == "/v1/status/mute" {
+        return (format!("{pattern}?id=node-lost"), body);
+    }
     if pattern.starts_with("/v1/node/") {
         return (format!("{pattern}{rest}?enable=false"), body);
     }
