@@ -54,8 +54,8 @@ there is no such service.
 Below the instances, it shows how the service's DNS lookups, routes and mesh
 calls have fared in the last minute.
 
-With -try, the agent also looks the service up at its own DNS port, and opens a
-TCP connection to each of up to 10 instances in the answer. It sends them no
+With -try, the agent also looks the service up at its own DNS port, and opens
+a TCP connection to each of up to 10 instances in the answer. It sends them no
 data. The command exits with 2 if a step fails. The probe needs agent:read.
 
     $ {program} why service web
