@@ -66,7 +66,7 @@ export function remedy({ Code, Token }, problem) {
       return t('Give one of the two agents another node_name, and restart it.');
     case 'node-renamed':
       return rich(
-        'Delete the file node-token in the data directory on {machine}, and restart the agent.',
+        'Restore the previous node name or, to keep the new one, delete the file node-token in the data directory on {machine}. Then restart the agent.',
         values,
       );
     case 'invalid-configuration':

@@ -171,8 +171,8 @@ export default {
   'Give the application that calls {machine} a valid token.':
     '请为调用 {machine} 的应用提供有效的令牌。',
   'Replace that token on {machine}.': '请更换 {machine} 上的该令牌。',
-  'Delete the file node-token in the data directory on {machine}, and restart the agent.':
-    '请删除 {machine} 上数据目录中的 node-token 文件，然后重启该 agent。',
+  'Restore the previous node name or, to keep the new one, delete the file node-token in the data directory on {machine}. Then restart the agent.':
+    '请恢复原来的节点名称；如需保留新名称，请删除 {machine} 上数据目录中的 node-token 文件。然后重启该 agent。',
   '{name} was promoted before this datacenter was upgraded, or has lost its data, so only its revocations are copied.':
     '{name} 在本数据中心升级之前已被提升，或丢失了数据，因此只复制其撤销操作。',
   '{name} has lost its data, or is another cluster, so only its revocations are copied.':

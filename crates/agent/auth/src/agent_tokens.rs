@@ -238,6 +238,15 @@ impl AgentAccess {
         self.node_token.is_for_first_name && self.agent_token() == self.node_token.caller
     }
 
+    /// Records that the servers have accepted `token` for this node's name. If it is the token that
+    /// the agent made up, the agent will make up another one under any other name. May block.
+    ///
+    /// # Errors
+    /// If the name cannot be saved in the data directory.
+    pub fn record_acceptance(&self, token: &Caller) -> io::Result<()> {
+        self.node_token.record_acceptance(token)
+    }
+
     pub fn dns_token(&self) -> Caller {
         let tokens = self.tokens.borrow();
         tokens.dns.or(&tokens.default)

@@ -256,6 +256,7 @@ impl AutoEncrypt {
         };
 
         let received_pem = self.agent.request_certificate(&request).await? + &key;
+        self.record_acceptance(request.caller).await;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(received_pem.as_bytes()).ok_or_else(damaged)?;
         // If this machine's clock is behind, every freshly signed certificate seems to start in the
@@ -283,6 +284,19 @@ impl AutoEncrypt {
             );
         }
         Ok(())
+    }
+
+    /// Saves the node name for which the servers have accepted `token`. The agent works without
+    /// that record, and tries again with its next certificate.
+    async fn record_acceptance(&self, token: Caller) {
+        let access = self.access.clone();
+        let saved = spawn_blocking(move || access.record_acceptance(&token)).await;
+        if let Err(error) = saved.map_err(io::Error::from).flatten() {
+            tracing::warn!(
+                %error,
+                "if this machine is renamed, the servers will refuse this agent's token"
+            );
+        }
     }
 
     /// Waits until the servers do not know the agent's ACL token, for example because they have

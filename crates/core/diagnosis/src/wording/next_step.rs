@@ -213,7 +213,8 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
         }
         Cause::NameTaken => "Give one of the two agents another node_name, and restart it.".into(),
         Cause::NodeRenamed { .. } => format!(
-            "Delete the file node-token in the data directory on {machine}, and restart the agent."
+            "Restore the previous node name or, to keep the new one, delete the file node-token \
+             in the data directory on {machine}. Then restart the agent."
         ),
         Cause::InvalidConfiguration => format!("Correct what the error names on {machine}."),
         Cause::ProcessHangs => format!("Restart that process on {machine}."),

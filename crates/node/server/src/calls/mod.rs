@@ -63,8 +63,9 @@ pub(super) enum AgentRefusal {
     #[error("{0:?} is the name of a server; give the agent another node_name")]
     NameOfServer(String),
     #[error(
-        "its token belongs to the node {0:?}, so the machine was renamed or copied. Delete the \
-         file node-token in the agent's data directory, and restart the agent"
+        "its token belongs to the node {0:?}, so the machine was renamed or copied. Restore \
+         the previous name or, to keep the new one, delete the file node-token in the agent's data \
+         directory. Then restart the agent"
     )]
     Renamed(String),
     #[error("this server already serves {0} agents. Add servers")]

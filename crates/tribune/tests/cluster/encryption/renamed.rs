@@ -36,10 +36,21 @@ fn a_renamed_agent_joins_under_a_free_name_only() {
     let data = dir.join(client_ip.to_string());
     fs::remove_file(data.join("node-token-name")).unwrap();
     let mut locked_out = start_client(&[], dir, client_ip, "third");
-    let advice = "Delete the file node-token";
+    let advice = "delete the file node-token";
     locked_out.process.wait_for_log(advice).unwrap();
     await_text(locked_out.http, "", "/v1/status/problems", advice);
     stop(locked_out);
+    // The refused start has not tied the secret to the wrong name.
+    assert!(!data.join("node-token-name").exists());
+    let mut restored = start_client(&[], dir, client_ip, "first");
+    let accepted = "got a certificate from the servers";
+    restored.process.wait_for_log(accepted).unwrap();
+    stop(restored);
+    let recorded = fs::read_to_string(data.join("node-token-name")).unwrap();
+    assert_eq!(recorded, "first");
+
+    // The other remedy keeps the new name.
+    fs::remove_file(data.join("node-token-name")).unwrap();
     fs::remove_file(data.join("node-token")).unwrap();
     join_and_stop(client_ip, "third");
 }
