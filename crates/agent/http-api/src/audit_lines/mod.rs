@@ -64,12 +64,14 @@ const SECRET_READS: [&str; 5] = [
     "/v1/agent/connect/ca/leaf/",
     "/v1/agent/connect/updates",
 ];
-/// The routes that mesh proxies call constantly without changing any data. The audit log treats
-/// every request to them as a read, even a POST, so they are logged only in the cases in which
-/// other reads are.
-const PROXY_ROUTES: [&str; 3] = [
+/// The routes that mesh proxies and `tribune lb` call constantly without changing any data. The
+/// audit log treats every request to them as a read, even a POST, so they are logged only in the
+/// cases in which other reads are.
+const PROXY_ROUTES: [&str; 5] = [
     "/v1/agent/connect/authorize",
     "/v1/agent/connect/report",
+    "/v1/agent/load-balancers/answer/",
+    "/v1/agent/load-balancers/report",
     "/v1/discovery-chain/",
 ];
 

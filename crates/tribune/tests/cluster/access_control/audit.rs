@@ -121,6 +121,26 @@ fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
 }
 
 #[test]
+fn the_reports_and_answers_of_a_load_balancer_are_logged_only_if_denied() {
+    let dir = temp_dir();
+    let file = dir.path().join("audit.json");
+    let agent = audited(&file, "enforced");
+    eventually(agent.http, "root", "PUT", "/v1/kv/ready", "");
+    for (route, body) in [
+        ("report", r#"{"Reporter": {"ID": "edge"}}"#),
+        ("answer/1", "{}"),
+    ] {
+        let path = format!("/v1/agent/load-balancers/{route}");
+        let status_and_lines = |token| {
+            let before = lines(&file).len();
+            let answer = send(agent.http, token, "PUT", &path, body).unwrap();
+            (answer.status, lines(&file).len() - before)
+        };
+        assert_eq!(["root", ""].map(status_and_lines), [(200, 0), (403, 1)]);
+    }
+}
+
+#[test]
 fn keys_that_are_deleted_with_their_session_are_named_however_it_ends() {
     let dir = temp_dir();
     let sink = |name: &str| {
