@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tribune_cluster::{ClusterError, OutcomeReport, Signal, SignalOutcome};
-use tribune_outcomes::{Report, Reporter, ReporterKind};
+use tribune_outcomes::{REPORT_BYTES_MAX, Report, Reporter, ReporterKind};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_state::Caller;
 
@@ -14,6 +14,9 @@ use crate::Api;
 
 /// How long a stopping agent waits for the leader to accept its last report.
 const LAST_REPORT_TIME_MAX: Duration = Duration::from_millis(300);
+
+// The leader must accept every report that has been shortened to fit.
+const _: () = assert!(REPORT_BYTES_MAX <= OutcomeReport::JSON_BYTES_MAX);
 
 /// Identifies this agent in its reports.
 pub fn own_reporter(api: &Api) -> Reporter {
@@ -56,9 +59,8 @@ async fn send_if_current(api: &Api, had_leader: &AtomicBool, report: Report) -> 
 
 /// Sends a report to the leader. It carries no token, because a token may be what has failed.
 pub async fn send(api: &Api, report: Report) -> Delivery {
-    let Reporter { kind, id, .. } = &report.reporter;
     let message = OutcomeReport {
-        reporter: format!("{kind:?} {id}"),
+        reporter: report.reporter.key(),
         is_all_clear: !report.promises_another(),
         json: report.into_json().into(),
     };

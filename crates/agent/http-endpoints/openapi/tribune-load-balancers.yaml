@@ -309,6 +309,7 @@ paths:
       description: |
         `tribune lb` calls this every few seconds. The agent sets the reporter's kind and node, and
         passes the report on to the leader. At most 64 processes can report through one agent.
+        With access control, the agent refuses the anonymous token and its own default token.
       requestBody:
         description: One report of at most 48 kB.
         required: true

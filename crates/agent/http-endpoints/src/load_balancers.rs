@@ -22,7 +22,7 @@ use tribune_http_server::body::too_large;
 use tribune_outcomes::{REPORT_BYTES_MAX, Report, ReporterKind};
 use tribune_reporting::Delivery;
 use tribune_routes::inquiry::{Answer, FrontDoorList, Inquiry, Receipt};
-use tribune_state::acl::{Permissions, Resource};
+use tribune_state::acl::{ANONYMOUS_ID, Caller, Permissions, Resource};
 
 use crate::status::activity;
 
@@ -39,6 +39,7 @@ const NODES_MAX: usize = 64;
 pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = &api.config.node.name;
     let permissions = access::permissions(&api, &call.caller).await?;
+    require_own_token(&api, &call.caller, &permissions)?;
     let body = call.body.read(REPORT_BYTES_MAX, too_large).await?;
     let mut report = Report::from_json(&body)
         .map_err(|error| HttpError::bad(format!("the body is not a report: {error}")))?;
@@ -66,6 +67,24 @@ pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         inquiries: balancers.take_inquiries(&sender),
     };
     Ok(Reply::json(&receipt, api.layout(&call.params)))
+}
+
+/// With access control, refuses the tokens that every caller gets: the anonymous token and the
+/// agent's default token. They often have `node:read`, for DNS.
+fn require_own_token(
+    api: &Api,
+    caller: &Caller,
+    permissions: &Permissions,
+) -> Result<(), HttpError> {
+    let is_public = caller.is_anonymous()
+        || permissions.accessor() == ANONYMOUS_ID
+        || *caller == api.security.access.default_token();
+    if api.config.security.acl_enabled && is_public {
+        let text = "Permission denied: a load balancer cannot report with the anonymous token or \
+                    the agent's default token";
+        return Err(HttpError::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(())
 }
 
 /// Takes the answer of a `tribune lb` to an inquiry.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tribune_sorted::SortedMap;
 
 use crate::record::whole_ms;
-use crate::report::{Report, ReporterKind};
+use crate::report::{Report, Reporter, ReporterKind};
 
 /// A reporter is silent once three reports in a row are missing.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
@@ -22,20 +22,52 @@ const REPORTERS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Board {
-    /// The last report of each process that has promised another, by the reporter's kind and id.
-    reports: SortedMap<(ReporterKind, String), Entry>,
+    /// The last report of each process that has promised another.
+    reports: SortedMap<Key, Entry>,
     /// When a leader last answered this server.
     fetched_at: Duration,
+}
+
+/// Identifies a reporter. The node comes last, so that the reporters with one id are neighbours.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    kind: ReporterKind,
+    id: String,
+    node: String,
 }
 
 #[derive(Clone, Debug)]
 struct Entry {
     report: Arc<Report>,
+    /// When this server first fetched a report of this reporter.
+    known_since: Duration,
     /// How old the report was when it was last fetched, and when that was.
     age: Duration,
     fetched_at: Duration,
     /// For how long the reporter has been silent although there was a leader to report to.
     silence: Duration,
+}
+
+impl Entry {
+    fn age_at(&self, now: Duration) -> Duration {
+        self.age + now.saturating_sub(self.fetched_at)
+    }
+
+    fn is_silent(&self) -> bool {
+        self.silence >= SILENCE_MIN
+    }
+
+    fn has_id_of(&self, other: &Entry) -> bool {
+        let own = &self.report.reporter;
+        let other = &other.report.reporter;
+        own.kind == other.kind && own.id == other.id
+    }
+
+    /// True if this reporter has appeared, and has reported, since the last report of `earlier`.
+    fn follows(&self, earlier: &Entry, now: Duration) -> bool {
+        let known_for = now.saturating_sub(self.known_since);
+        known_for.max(self.age_at(now)) < earlier.age_at(now)
+    }
 }
 
 /// A report, and how current it is.
@@ -66,12 +98,15 @@ impl Board {
         self.reports.retain(|_, entry| entry.silence < SILENCE_MAX);
 
         for (age, report) in held {
-            let key = (report.reporter.kind, report.reporter.id.clone());
+            let Reporter { kind, node, id } = report.reporter.clone();
+            let key = Key { kind, id, node };
             if !report.promises_another() {
                 self.reports.remove(&key);
             } else if self.reports.len() < REPORTERS_MAX || self.reports.contains_key(&key) {
+                let previous = self.reports.get(&key);
                 let entry = Entry {
                     report: Arc::new(report),
+                    known_since: previous.map_or(now, |previous| previous.known_since),
                     age,
                     fetched_at: now,
                     silence: age,
@@ -81,13 +116,25 @@ impl Board {
         }
     }
 
+    /// Returns the last report of each reporter. A silent one is left out if its id has since
+    /// appeared on another node, as when a balancer restarts with another agent.
     pub fn known_reports(&self, now: Duration) -> Vec<KnownReport> {
-        let known = self.reports.values().map(|entry| KnownReport {
-            report: entry.report.clone(),
-            age_ms: whole_ms(entry.age + now.saturating_sub(entry.fetched_at)),
-            is_silent: entry.silence >= SILENCE_MIN,
-        });
-        known.collect()
+        let entries: Vec<&Entry> = self.reports.values().collect();
+        let mut known = Vec::new();
+        for same_id in entries.chunk_by(|first, second| first.has_id_of(second)) {
+            for entry in same_id {
+                let has_moved =
+                    entry.is_silent() && same_id.iter().any(|other| other.follows(entry, now));
+                if !has_moved {
+                    known.push(KnownReport {
+                        report: entry.report.clone(),
+                        age_ms: whole_ms(entry.age_at(now)),
+                        is_silent: entry.is_silent(),
+                    });
+                }
+            }
+        }
+        known
     }
 }
 
@@ -95,7 +142,6 @@ impl Board {
 mod tests {
     use super::*;
     use crate::balancer::BalancerState;
-    use crate::report::Reporter;
 
     const OLD_LEADER: Duration = Duration::from_secs(100_000);
 
@@ -160,5 +206,55 @@ mod tests {
         board.update(seconds(90), seconds(2), Vec::new());
         assert_eq!(silent_flags(&board), [false]);
         assert_eq!(board.known_reports(seconds(90))[0].age_ms, 90_000);
+    }
+
+    /// The report of a balancer that has the same id on every node.
+    fn report_through(node: &str) -> Report {
+        let reporter = Reporter {
+            node: node.to_owned(),
+            ..Reporter::default()
+        };
+        Report::new(reporter, Vec::new(), vec![BalancerState::default()])
+    }
+
+    fn fetch(board: &mut Board, second: u64, nodes: &[&str]) {
+        let held = nodes.iter().map(|node| (seconds(0), report_through(node)));
+        board.update(seconds(second), OLD_LEADER, held.collect());
+    }
+
+    fn describe(board: &Board, second: u64) -> Vec<String> {
+        let describe_one = |known: &KnownReport| {
+            let state = if known.is_silent { "silent" } else { "live" };
+            format!("{} {state}", known.report.reporter.node)
+        };
+        let known = board.known_reports(seconds(second));
+        known.iter().map(describe_one).collect()
+    }
+
+    #[test]
+    fn a_report_through_one_node_does_not_erase_that_of_another() {
+        let mut board = Board::default();
+        fetch(&mut board, 0, &["a", "b"]);
+        let last = Report::last_of(report_through("b").reporter);
+        board.update(seconds(5), OLD_LEADER, vec![(seconds(0), last)]);
+        assert_eq!(describe(&board, 5), ["a live"]);
+    }
+
+    #[test]
+    fn a_balancer_that_restarts_with_another_agent_is_not_silent() {
+        let mut board = Board::default();
+        fetch(&mut board, 0, &["a"]);
+        fetch(&mut board, 10, &["b"]);
+        assert_eq!(describe(&board, 10), ["b live"]);
+        fetch(&mut board, 20, &[]);
+        assert_eq!(describe(&board, 20), ["b silent"]);
+    }
+
+    #[test]
+    fn a_balancer_does_not_hide_the_silence_of_one_that_ran_at_the_same_time() {
+        let mut board = Board::default();
+        fetch(&mut board, 0, &["a", "b"]);
+        fetch(&mut board, 10, &["b"]);
+        assert_eq!(describe(&board, 10), ["a silent", "b live"]);
     }
 }

@@ -63,17 +63,23 @@ impl Report {
     }
 
     /// Encodes the report, and leaves out its last activities if it would exceed
-    /// [`REPORT_BYTES_MAX`].
+    /// [`REPORT_BYTES_MAX`]. If that is not enough, it also leaves out its last balancers.
     pub fn into_json(mut self) -> Vec<u8> {
         loop {
             // Encoding fails only for maps whose keys are not strings, and a report has none.
             let json = serde_json::to_vec(&self).unwrap_or_default();
-            if json.len() <= REPORT_BYTES_MAX || self.activities.is_empty() {
+            let has_rows = !self.activities.is_empty() || !self.balancers.is_empty();
+            if json.len() <= REPORT_BYTES_MAX || !has_rows {
                 return json;
             }
-            let fitting = self.activities.len() * REPORT_BYTES_MAX / json.len();
-            let left_out = self.activities.drain(fitting..);
-            self.omitted += left_out.filter(ActivityReport::is_failing).count();
+            let fitting = |count: usize| count * REPORT_BYTES_MAX / json.len();
+            if self.activities.is_empty() {
+                self.balancers.truncate(fitting(self.balancers.len()));
+            } else {
+                let left_out = self.activities.drain(fitting(self.activities.len())..);
+                let failing = left_out.filter(ActivityReport::is_failing).count();
+                self.omitted = self.omitted.saturating_add(failing);
+            }
         }
     }
 
@@ -95,6 +101,15 @@ pub struct Reporter {
     /// address, or a balancer's machine and first listener. Two agents may share a node name.
     #[serde(rename = "ID")]
     pub id: String,
+}
+
+impl Reporter {
+    /// The key under which the leader holds the process's last report. It includes the node, so
+    /// that a report through one agent never replaces a report through another.
+    pub fn key(&self) -> String {
+        let Reporter { kind, node, id } = self;
+        format!("{kind:?} {node:?} {id}")
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -209,5 +224,27 @@ mod tests {
         assert!((REPORT_BYTES_MAX * 9 / 10..=REPORT_BYTES_MAX).contains(&json.len()));
         let report = Report::from_json(&json).unwrap();
         assert_eq!(report.failing().count() + report.omitted, 2000);
+    }
+
+    #[test]
+    fn a_report_with_too_many_balancers_is_shortened_too() {
+        let balancers = vec![BalancerState::default(); 16_000];
+        let json = Report::new(Reporter::default(), Vec::new(), balancers).into_json();
+        assert!(json.len() <= REPORT_BYTES_MAX);
+        assert!(Report::from_json(&json).unwrap().promises_another());
+    }
+
+    #[test]
+    fn no_id_gives_a_reporter_the_key_of_another_node() {
+        let key = |node: &str, id: &str| {
+            let reporter = Reporter {
+                kind: ReporterKind::Balancer,
+                node: node.to_owned(),
+                id: id.to_owned(),
+            };
+            reporter.key()
+        };
+        assert_ne!(key("a", "edge"), key("b", "edge"));
+        assert_ne!(key("a", "b edge"), key("a b", "edge"));
     }
 }

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tribune_agent::load_balancers::status::Observers;
+use tribune_api::messages::{ACCESS_RESTRICTED, ENDPOINT_BLOCKED};
 use tribune_base::task::boxed;
 use tribune_client::raw::Fetched;
 use tribune_client::{Client, Error};
@@ -93,8 +94,9 @@ impl Channel {
                 if !self.has_warned.swap(true, Relaxed) {
                     tracing::warn!(
                         error = %Error::refusal(response.status, &response.body),
+                        remedy = remedy(response.status, &response.body),
                         "the agent refuses this load balancer's reports, so `tribune status` \
-                         cannot show its failures. Its token needs node:read on the agent's node"
+                         cannot show its failures"
                     );
                 }
                 Delivery::Refused
@@ -123,6 +125,19 @@ impl Channel {
             Delivery::Failed
         }
     }
+}
+
+/// Says what to do about the agent's refusal of a report, if its cause is known. The agent answers
+/// 403 for its own settings too, and only Consul's fixed messages tell those from a refused token.
+fn remedy(status: u16, body: &[u8]) -> Option<&'static str> {
+    if status != 403 {
+        return None;
+    }
+    Some(match String::from_utf8_lossy(body).trim() {
+        ACCESS_RESTRICTED => "add this machine to the agent's http_config.allow_write_http_from",
+        ENDPOINT_BLOCKED => "the agent's http_config.block_endpoints must not block the reports",
+        _ => "give it its own token, which needs node:read on the agent's node",
+    })
 }
 
 async fn keep_answering(

@@ -22,6 +22,8 @@ const HELD_BYTES_MAX: usize = 768 << 10;
 /// The most bytes that are held when a report without failures arrives. Every agent sends one when
 /// it starts, and these must leave room for failures.
 const HELD_BYTES_FOR_ALL_CLEAR_MAX: usize = HELD_BYTES_MAX / 4;
+/// The longest key of a reporter. It holds little more than two host names and an address.
+const REPORTER_BYTES_MAX: usize = 4 << 10;
 /// What a report costs in addition to its reporter and its JSON.
 const REPORT_OVERHEAD_BYTES: usize = 16;
 
@@ -51,8 +53,14 @@ impl OutcomeReports {
         }
     }
 
-    /// Replaces the reporter's last report. Answers `NotFound` if there is no room for a failure.
+    /// Replaces the reporter's last report. Answers `NotFound` if the report is too large, or if
+    /// there is no room for a failure.
     pub fn keep(&mut self, now: Duration, report: &OutcomeReport) -> SignalOutcome {
+        if report.json.len() > OutcomeReport::JSON_BYTES_MAX
+            || report.reporter.len() > REPORTER_BYTES_MAX
+        {
+            return SignalOutcome::NotFound;
+        }
         self.expire(now);
         if let Some(last) = self.reports.remove(&report.reporter) {
             self.held_bytes -= size_of_report(&report.reporter, &last.json);
@@ -167,5 +175,26 @@ mod tests {
         let list = held.list(Duration::from_secs(5));
         let ages_ms: Vec<u64> = list.reports.iter().map(|(age_ms, _)| *age_ms).collect();
         assert_eq!((ages_ms, list.leader_age_ms), (vec![1000], 5000));
+    }
+
+    #[test]
+    fn a_report_that_is_too_large_is_refused_and_replaces_nothing() {
+        let now = Duration::ZERO;
+        let with_json = |bytes| OutcomeReport {
+            json: vec![b' '; bytes].into(),
+            ..report(1, false)
+        };
+        let largest = with_json(OutcomeReport::JSON_BYTES_MAX);
+        let mut held = OutcomeReports::new(now);
+        assert_eq!(held.keep(now, &largest), SignalOutcome::Done);
+
+        let long_reporter = OutcomeReport {
+            reporter: "x".repeat(REPORTER_BYTES_MAX + 1),
+            ..report(2, false)
+        };
+        for refused in [with_json(OutcomeReport::JSON_BYTES_MAX + 1), long_reporter] {
+            assert_eq!(held.keep(now, &refused), SignalOutcome::NotFound);
+        }
+        assert_eq!(held.list(now).reports, [(0, largest.json)]);
     }
 }

@@ -15,6 +15,11 @@ pub struct OutcomeReport {
     pub is_all_clear: bool,
 }
 
+impl OutcomeReport {
+    /// The leader refuses a report with more JSON, so that no single report takes up all its room.
+    pub const JSON_BYTES_MAX: usize = 48 << 10;
+}
+
 /// The reports that the leader holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldOutcomes {

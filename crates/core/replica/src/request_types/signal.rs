@@ -167,7 +167,7 @@ pub enum SignalOutcome {
     /// - `SessionRenew`: the session does not exist, or is about to be destroyed.
     /// - `TransferLeadership`: no server can take over the leadership.
     /// - `Relay::Answer`: the leader no longer holds the request, or the answer is too large.
-    /// - `ReportOutcomes`: the leader has no room for the report.
+    /// - `ReportOutcomes`: the report is too large, or the leader has no room for it.
     /// - `Report` of a node's synced KV keys: the leader wants another report soon, for example
     ///   because it could not store this one. That is not an error.
     NotFound,

@@ -153,7 +153,7 @@ async fn send_first_report(agent: &ClientAgent, node: String) -> Result<()> {
         node,
     };
     let message = OutcomeReport {
-        reporter: format!("{:?} {}", reporter.kind, reporter.id),
+        reporter: reporter.key(),
         is_all_clear: true,
         json: tribune_outcomes::Report::new(reporter, Vec::new(), Vec::new())
             .into_json()

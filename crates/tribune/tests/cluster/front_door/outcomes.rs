@@ -3,6 +3,7 @@
 use anyhow::ensure;
 
 use super::*;
+use crate::support::calls::{eventually, send};
 
 /// Sends requests until the servers know of a failing activity for `service`, and returns it with
 /// its reporter.
@@ -169,6 +170,53 @@ fn a_separate_balancer_says_which_permission_its_reports_need() {
     ] {
         lb.wait_for_log(line).expect("a line");
     }
+}
+
+#[test]
+fn a_separate_balancer_names_the_setting_that_refuses_its_reports() {
+    for setting in [
+        r#"allow_write_http_from = ["127.0.0.2/32"]"#,
+        r#"block_endpoints = ["/v1/agent/load-balancers"]"#,
+    ] {
+        let config = format!("http_config {{ {setting} }}");
+        let agent = AgentCommand::dev(program_path()).config(&config).start();
+        let agent = agent.expect("the agent starts");
+        let listen = format!("-listen={}", new_address());
+        let mut lb = start_lb(agent.http, &["-service=web", &listen]);
+        let (name, _) = setting.split_once(' ').expect("a name");
+        let named = lb.wait_for_log(&format!("the agent's http_config.{name}"));
+        named.expect("a line");
+    }
+}
+
+#[test]
+fn with_access_control_a_report_needs_a_token_that_not_everybody_has() {
+    let acl = r#"acl {
+        enabled = true
+        default_policy = "allow"
+        tokens { initial_management = "root" }
+    }"#;
+    let agent = AgentCommand::dev(program_path()).config(acl).start();
+    let agent = agent.expect("the agent starts");
+    let created = eventually(agent.http, "root", "PUT", "/v1/acl/token", "{}");
+    let secret = created["SecretID"].as_str().expect("a secret");
+    let status_with = |token| {
+        let path = "/v1/agent/load-balancers/report";
+        let report = r#"{"Reporter": {"ID": "edge"}}"#;
+        let answer = send(agent.http, token, "PUT", path, report);
+        answer.expect("an answer").status
+    };
+    assert_eq!(["", "anonymous", secret].map(status_with), [403, 403, 200]);
+
+    let default = json!({ "Token": secret }).to_string();
+    eventually(
+        agent.http,
+        "root",
+        "PUT",
+        "/v1/agent/token/default",
+        &default,
+    );
+    assert_eq!(["", secret, "root"].map(status_with), [403, 403, 200]);
 }
 
 #[test]
