@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 
 use tribune_api::agent::{
-    AgentService, CheckRegistration, CheckUpdate, Member, Self_, ServiceDefinition, Version,
+    AgentService, CheckRegistration, CheckUpdate, Member, RESTART_KEYS_HEADER, Self_,
+    ServiceDefinition, Version,
 };
 use tribune_api::health::HealthCheck;
 use tribune_api::why::Why;
 
+use crate::call::transport::parse_list;
 use crate::call::{Call, NO_NAME, Read, Transport, Write, json, list, nothing, optional};
 use crate::error::Error;
 use crate::monitor::LogStream;
@@ -323,7 +325,7 @@ impl Agent<'_> {
     pub fn reload_with_report(&self) -> Write<ReloadReport> {
         let call = Call::new("PUT", "/v1/agent/reload", NO_NAME);
         Write::new(self.0, call, |reply| {
-            let restart_keys = reply.success()?.restart_keys;
+            let restart_keys = parse_list(&reply.success()?.headers, RESTART_KEYS_HEADER);
             Ok(ReloadReport { restart_keys })
         })
     }

@@ -4,10 +4,12 @@
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::io::AsyncRead;
+use tribune_api::agent::WARNING_HEADER;
 use tribune_api::operator::backup::RestoreReport;
 
 pub use crate::call::Call;
 pub use crate::call::obstacle::Obstacle;
+use crate::call::transport::header_text;
 use crate::call::{Read, WAIT_DEFAULT, Write, json};
 use crate::config::Endpoint;
 pub use crate::feed::events::{EventReader, EventStream};
@@ -101,7 +103,10 @@ pub async fn send_with(
 /// Sends a `PUT` request whose response has no body, and returns the agent's warning about it.
 pub fn put(client: &Client, route: &str, body: impl Into<Bytes>) -> Write<Option<String>> {
     let call = Call::new("PUT", route, "").with_body(body);
-    Write::new(&client.0, call, |reply| Ok(reply.success()?.warning))
+    Write::new(&client.0, call, |reply| {
+        let headers = reply.success()?.headers;
+        Ok(header_text(&headers, WARNING_HEADER).map(str::to_owned))
+    })
 }
 
 /// Sends a `GET` request and streams its response, which may be endless.

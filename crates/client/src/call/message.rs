@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::header::HeaderMap;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -100,10 +101,7 @@ pub(crate) struct Reply {
     pub(crate) path: String,
     pub(crate) body: Bytes,
     pub(crate) meta: Meta,
-    /// The configuration keys that need a restart. Only the response to a reload lists any.
-    pub(crate) restart_keys: Vec<String>,
-    /// The agent's warning about a request that has succeeded.
-    pub(crate) warning: Option<String>,
+    pub(crate) headers: HeaderMap,
 }
 
 impl Reply {

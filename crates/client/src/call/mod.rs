@@ -3,7 +3,7 @@
 
 mod message;
 pub(crate) mod obstacle;
-mod transport;
+pub(crate) mod transport;
 
 use std::fmt::Display;
 use std::future::IntoFuture;

@@ -19,7 +19,6 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AG
 use hyper::{Request, Response, StatusCode};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
-use tribune_api::agent::{RESTART_KEYS_HEADER, WARNING_HEADER};
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 
 use super::message::{Call, Meta, Reply};
@@ -273,15 +272,13 @@ impl Transport {
         self.note_obstacle(Obstacle::of_response(call, &response));
         let status = response.status().as_u16();
         let meta = parse_meta(response.headers());
-        let restart_keys = parse_list(response.headers(), RESTART_KEYS_HEADER);
-        let warning = header_text(response.headers(), WARNING_HEADER).map(str::to_owned);
+        let (head, body) = response.into_parts();
         Ok(Reply {
             status,
             path: call.path.clone(),
-            body: response.into_body(),
+            body,
             meta,
-            restart_keys,
-            warning,
+            headers: head.headers,
         })
     }
 
@@ -366,12 +363,12 @@ fn parse_meta(headers: &HeaderMap) -> Meta {
 }
 
 /// Returns the comma-separated items of a header. The list is empty if the header is missing.
-fn parse_list(headers: &HeaderMap, name: &str) -> Vec<String> {
+pub(crate) fn parse_list(headers: &HeaderMap, name: &str) -> Vec<String> {
     header_text(headers, name)
         .map(|items| items.split(',').map(str::to_owned).collect())
         .unwrap_or_default()
 }
 
-fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(crate) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
