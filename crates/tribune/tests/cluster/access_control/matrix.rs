@@ -9,6 +9,9 @@ use tribune_http_endpoints::ROUTES;
 use super::*;
 
 const UNKNOWN_ID: &str = "11111111-2222-3333-4444-555555555555";
+/// The responses of these routes may quote the refusals of other requests, so only their status
+/// tells whether they were refused.
+const QUOTING_REFUSALS: [&str; 2] = ["/v1/status/problems", "/v1/status/activity"];
 /// In every row that `seed` writes.
 const MARK: &str = "confidential";
 
@@ -85,11 +88,18 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
     if pattern == "/v1/status/mute" {
         return (format!("{pattern}?id=node-lost"), body);
     }
+    if pattern == "/v1/node/connection/" {
+        return (
+            format!("{pattern}{rest}?service-id=web&destination=db"),
+            body,
+        );
+    }
     if pattern.starts_with("/v1/node/") {
         return (format!("{pattern}{rest}?enable=false"), body);
     }
     let more = match pattern {
         "/v1/feed" => "&topic=service:web",
+        "/v1/load-balancers/why-url" => "&url=http://web/",
         _ if has("exported") => "&peer=a",
         "/v1/agent/connect/updates" => "&id=web",
         _ if has("/connect/intentions/") => "&source=b&destination=db&by=source&name=db",
@@ -162,9 +172,15 @@ fn has(kind: &str, right: &str) -> bool {
 }
 
 fn is_allowed(kind: &str, (method, pattern, permission): (&str, &str, Permission)) -> bool {
-    let is_local = ["/v1/agent/", "/v1/event/", "/v1/internal/acl/"]
-        .iter()
-        .any(|path| pattern.starts_with(path));
+    let is_local = [
+        "/v1/agent/",
+        "/v1/event/",
+        "/v1/internal/acl/",
+        "/v1/load-balancers/",
+        "/v1/status/activity",
+    ]
+    .iter()
+    .any(|path| pattern.starts_with(path));
     let is_empty_list = ["/v1/query", "/intentions", "/intentions/exact"]
         .iter()
         .any(|end| pattern.trim_end_matches('/').ends_with(end));
@@ -236,7 +252,12 @@ fn every_route_answers_every_kind_of_token_as_its_table_says() {
             let user = other
                 .as_ref()
                 .map_or(user.clone(), |(_, root)| root.with(&user.secret));
-            let text = answer(&user, method, &example(method, pattern, &session));
+            let request = example(method, pattern, &session);
+            let text = if QUOTING_REFUSALS.contains(&pattern) {
+                status_line(&user, &format!("{method} {}", request.0), 0)
+            } else {
+                answer(&user, method, &request)
+            };
             let is_unknown = pattern == "/v1/acl/token/self" && text.contains("ACL not found");
             if (is_refusal(&text) || is_unknown) == is_allowed {
                 wrong.push(format!("{kind}: {method} {pattern}: {text:.100}"));
