@@ -41,6 +41,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         flap: keys_and_defaults::FlapConfig::read(get_setting),
         security: keys_and_defaults::SecurityConfig::read(get_setting),
         ui: keys_and_defaults::UiConfig::read(get_setting),
+        has_chosen_ui: settings.is_set("ui_config.enabled"),
         log: keys_and_defaults::LogConfig::read(get_setting),
         telemetry: keys_and_defaults::TelemetryConfig::read(get_setting),
         grpc: GrpcConfig::read(settings, &https, findings),

@@ -52,6 +52,8 @@ pub struct RuntimeConfig {
     pub flap: FlapConfig,
     pub security: SecurityConfig,
     pub ui: UiConfig,
+    /// True if the operator has chosen whether to serve the UI, so that nobody needs a hint.
+    pub has_chosen_ui: bool,
     pub log: LogConfig,
     pub telemetry: TelemetryConfig,
     pub https: TlsListener,

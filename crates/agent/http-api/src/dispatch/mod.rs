@@ -147,7 +147,7 @@ fn find_route(
         if !is_disabled {
             return Ok((route_index, route));
         }
-        if path != "/" {
+        if path != "/" && !api.config.has_chosen_ui {
             let text = format!("{}\n", messages::UI_DISABLED);
             return Err(Reply::text(StatusCode::NOT_FOUND, text).into());
         }

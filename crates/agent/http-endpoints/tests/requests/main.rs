@@ -131,6 +131,15 @@ async fn paths_are_redirected_to_their_clean_form_with_their_parameters() {
 }
 
 #[tokio::test]
+async fn a_ui_that_is_off_by_default_says_how_to_turn_it_on() {
+    let mut config = std::sync::Arc::unwrap_or_clone(tribune_fixtures::config(""));
+    config.ui.enabled = false;
+    let cluster = tribune_fixtures::MemoryCluster::new();
+    let api = memory::api_of(config.into(), std::sync::Arc::new(cluster));
+    script(&api, &[("GET /ui/", "", S::NOT_FOUND, m::UI_DISABLED)]).await;
+}
+
+#[tokio::test]
 async fn block_endpoints_refuses_requests() {
     let api = api(
         r#"ui_config { enabled = false } http_config { block_endpoints = ["/v1/catalog/node/"]
@@ -149,7 +158,7 @@ async fn block_endpoints_refuses_requests() {
             ("PUT /v1/kv/a", "x", S::FORBIDDEN, m::ACCESS_RESTRICTED),
             ("GET /v1/catalog/nodes?cached", "", S::OK, "*"),
             ("GET /", "", S::OK, m::UI_DISABLED),
-            ("GET /ui/", "", S::NOT_FOUND, m::UI_DISABLED),
+            ("GET /ui/", "", S::NOT_FOUND, m::NOT_V1),
         ],
     )
     .await;
