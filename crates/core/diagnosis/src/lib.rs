@@ -35,7 +35,9 @@ use self::finding::Finding;
 pub use self::memory::{Handover, History, Terms};
 pub use self::old_servers::{FailingRows, of_old_servers};
 pub use self::own_failures::with_own_failures;
-use self::report::{Diagnosis, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason};
+use self::report::{
+    Diagnosis, GapSubject, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason,
+};
 pub use self::rules::{RULES, Rule, failed_rollouts, next_clock_offset_s, notable_checks};
 pub use self::wording::{command, describe_requests};
 
@@ -146,6 +148,10 @@ pub fn of_silent_datacenter(datacenter: &str, since_ms: Option<u64>) -> Diagnosi
 
 fn unanswered(datacenter: &str, finding: Finding) -> Diagnosis {
     let problems = vec![finding.into_problem(None)];
-    let unchecked = Unchecked::new(report::Area::ALL.to_vec(), UncheckedReason::NoServers, "");
+    let unchecked = Unchecked::new(
+        report::Area::ALL.to_vec(),
+        UncheckedReason::NoServers,
+        GapSubject::Areas,
+    );
     Diagnosis::new(datacenter, problems, Vec::new(), vec![unchecked])
 }

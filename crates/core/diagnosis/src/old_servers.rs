@@ -11,7 +11,9 @@ use tribune_state::ServiceName;
 use tribune_state::catalog::{CheckRow, SERF_HEALTH};
 
 use crate::finding::Finding;
-use crate::report::{Area, Diagnosis, Omitted, ProblemKind, Severity, Unchecked, UncheckedReason};
+use crate::report::{
+    Area, Diagnosis, GapSubject, Omitted, ProblemKind, Severity, Unchecked, UncheckedReason,
+};
 use crate::rules::of_check;
 
 /// The first pages of the failing rows. A page is absent if it could not be read.
@@ -57,7 +59,11 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
         .into_iter()
         .map(|finding| finding.into_problem(remote))
         .collect();
-    let unchecked = Unchecked::new(Area::ALL.to_vec(), UncheckedReason::OldServers, "");
+    let unchecked = Unchecked::new(
+        Area::ALL.to_vec(),
+        UncheckedReason::OldServers,
+        GapSubject::Areas,
+    );
     Diagnosis::new(datacenter, problems, omitted.collect(), vec![unchecked])
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tribune_ordering::Order;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::Resource;
 
@@ -12,7 +13,7 @@ use crate::report::Area::{
     self, Backups, Calls, Certificates, Configuration, Copies, Datacenters, Disks, Nodes, Proxies,
     Releases, Servers, Services,
 };
-use crate::report::{Names, Unchecked, UncheckedReason};
+use crate::report::{GapSubject, Names, Unchecked, UncheckedReason};
 
 const CHECKED_AREAS: &[Area] = &[Services, Nodes, Proxies];
 const OPERATOR_AREAS: &[Area] = &[Servers, Disks, Backups, Certificates, Copies];
@@ -21,14 +22,14 @@ const REPORTED_AREAS: &[Area] = &[Services, Nodes];
 /// A server remembers the last reports. They can bridge an election of this length.
 const REPORTS_AGE_MS_MAX: u64 = 10_000;
 
-/// The areas by reason and detail.
+/// The areas by reason and subject.
 #[derive(Default)]
-struct Gaps<'a>(SortedMap<(UncheckedReason, &'a str), SortedSet<Area>>);
+struct Gaps<'a>(SortedMap<(UncheckedReason, GapSubject<'a>), SortedSet<Area>>);
 
 impl<'a> Gaps<'a> {
-    fn add(&mut self, areas: &[Area], reason: UncheckedReason, detail: &'a str) {
+    fn add(&mut self, areas: &[Area], reason: UncheckedReason, subject: GapSubject<'a>) {
         self.0
-            .entry((reason, detail))
+            .entry((reason, subject))
             .or_default()
             .extend(areas.iter().copied());
     }
@@ -38,7 +39,11 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
     let with_envoy = nodes_with_envoy(facts, viewer);
     let mut gaps = Gaps::default();
     if let Some(nodes) = &with_envoy {
-        gaps.add(&[Calls], UncheckedReason::NotReported, nodes);
+        gaps.add(
+            &[Calls],
+            UncheckedReason::NotReported,
+            GapSubject::Nodes(nodes),
+        );
     }
     add_hidden(&mut gaps, viewer);
     add_reports(&mut gaps, facts, history);
@@ -50,7 +55,7 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
     ];
     for (area, reason) in of_leader {
         if let Some(reason) = reason {
-            gaps.add(&[area], *reason, "");
+            gaps.add(&[area], *reason, GapSubject::Areas);
         }
     }
     // Only a leader records what checks find.
@@ -58,10 +63,14 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
         gaps.add(
             &[Services, Nodes, Proxies, Backups, Copies],
             UncheckedReason::NoLeader,
-            "",
+            GapSubject::Areas,
         );
     } else if facts.is_view_behind {
-        gaps.add(CHECKED_AREAS, UncheckedReason::ServerBehind, "");
+        gaps.add(
+            CHECKED_AREAS,
+            UncheckedReason::ServerBehind,
+            GapSubject::Areas,
+        );
     }
     if let Some(new) = facts
         .federation
@@ -69,12 +78,18 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
         .iter()
         .find(|other| other.probe.is_none())
     {
-        gaps.add(&[Datacenters], UncheckedReason::NotAsked, &new.name);
+        gaps.add(
+            &[Datacenters],
+            UncheckedReason::NotAsked,
+            GapSubject::Datacenter(&new.name),
+        );
     }
-    let unchecked = |((reason, detail), areas): (_, SortedSet<Area>)| {
-        Unchecked::new(Vec::from_iter(areas), reason, detail)
-    };
-    gaps.0.into_iter().map(unchecked).collect()
+    let mut unchecked = Vec::new();
+    for ((reason, subject), areas) in gaps.0 {
+        unchecked.push(Unchecked::new(areas.into_iter().collect(), reason, subject));
+    }
+    unchecked.order_by_key(|gap| (gap.reason, gap.detail.clone()));
+    unchecked
 }
 
 /// Returns the gaps that an ordinary upgrade or election causes, and that must not page anybody.
@@ -84,7 +99,7 @@ pub(crate) fn caveats(facts: &Facts, history: &History) -> Vec<Unchecked> {
             vec![Unchecked::new(
                 REPORTED_AREAS.to_vec(),
                 reason,
-                Unchecked::REPORTS,
+                GapSubject::Reports,
             )]
         }
         _ => Vec::new(),
@@ -95,7 +110,7 @@ fn add_reports(gaps: &mut Gaps<'_>, facts: &Facts, history: &History) {
     if let Some(reason) = why_not_fetched(facts)
         && !is_ordinary(reason, facts, history)
     {
-        gaps.add(REPORTED_AREAS, reason, Unchecked::REPORTS);
+        gaps.add(REPORTED_AREAS, reason, GapSubject::Reports);
     }
     let mut reports = facts.outcomes.reports.iter();
     let has_omissions = reports.any(|known| !known.is_silent && known.report.omitted > 0);
@@ -103,7 +118,7 @@ fn add_reports(gaps: &mut Gaps<'_>, facts: &Facts, history: &History) {
         gaps.add(
             REPORTED_AREAS,
             UncheckedReason::TooManyFailures,
-            Unchecked::REPORTS,
+            GapSubject::Reports,
         );
     }
 }
@@ -135,35 +150,27 @@ fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
 }
 
 fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {
-    let permissions: [(bool, &str, &[Area]); 5] = [
+    let of_resources: [(Resource, &[Area]); 4] = [
+        (Resource::Service, &[Services, Proxies, Calls]),
         (
-            viewer.reads_all(Resource::Service),
-            "service:read",
-            &[Services, Proxies, Calls],
-        ),
-        (
-            viewer.reads_all(Resource::Node),
-            "node:read",
+            Resource::Node,
             &[Services, Nodes, Proxies, Configuration, Releases],
         ),
-        (
-            viewer.reads_all(Resource::Intention),
-            "intention:read",
-            &[Calls],
-        ),
-        (
-            viewer.reads_all(Resource::Key),
-            "key:read",
-            &[Configuration],
-        ),
-        (
-            viewer.has_operator_permission(),
-            "operator:read",
-            OPERATOR_AREAS,
-        ),
+        (Resource::Intention, &[Calls]),
+        (Resource::Key, &[Configuration]),
     ];
-    for (_, permission, areas) in permissions.into_iter().filter(|(has_it, ..)| !has_it) {
-        gaps.add(areas, UncheckedReason::Permission, permission);
+    for (resource, areas) in of_resources {
+        if !viewer.reads_all(resource) {
+            gaps.add(
+                areas,
+                UncheckedReason::Permission,
+                GapSubject::Permission(resource),
+            );
+        }
+    }
+    if !viewer.has_operator_permission() {
+        let subject = GapSubject::Permission(Resource::Operator);
+        gaps.add(OPERATOR_AREAS, UncheckedReason::Permission, subject);
     }
     let audience = viewer.audience;
     let blocks: [(bool, &[Area]); 6] = [
@@ -175,6 +182,6 @@ fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {
         (audience.blocks_operator, &[Datacenters]),
     ];
     for (_, areas) in blocks.into_iter().filter(|(is_blocked, _)| *is_blocked) {
-        gaps.add(areas, UncheckedReason::Blocked, "");
+        gaps.add(areas, UncheckedReason::Blocked, GapSubject::Areas);
     }
 }

@@ -16,6 +16,7 @@ pub use self::kind::ProblemKind;
 pub use self::reason::{
     CallFailure, CopyObstacle, DeniedBy, MissingVoters, NamedCount, Reason, Release,
 };
+pub(crate) use self::unchecked::GapSubject;
 pub use self::unchecked::{Area, Unchecked, UncheckedReason};
 use crate::shorten::{NAMES_MAX, cut_name};
 
@@ -79,7 +80,11 @@ impl Diagnosis {
     /// No token exists yet, so the permissions that one lacks would be no reason for anything.
     #[must_use]
     pub fn before_first_election(self) -> Diagnosis {
-        let unchecked = Unchecked::new(Area::ALL.to_vec(), UncheckedReason::NoLeader, "");
+        let unchecked = Unchecked::new(
+            Area::ALL.to_vec(),
+            UncheckedReason::NoLeader,
+            GapSubject::Areas,
+        );
         Diagnosis::new(
             &self.datacenter,
             self.problems,

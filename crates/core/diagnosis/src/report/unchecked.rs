@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tribune_api::json::is_default;
+use tribune_state::acl::Resource;
 
 use crate::wording::gap;
 
@@ -23,13 +24,43 @@ impl Unchecked {
     /// The detail of a gap in the reports of agents and balancers.
     pub const REPORTS: &str = "reports";
 
-    pub(crate) fn new(areas: Vec<Area>, reason: UncheckedReason, detail: &str) -> Unchecked {
-        let summary = gap(&areas, reason, detail);
+    pub(crate) fn new(
+        areas: Vec<Area>,
+        reason: UncheckedReason,
+        subject: GapSubject<'_>,
+    ) -> Unchecked {
+        let summary = gap(&areas, reason, subject);
         Unchecked {
             areas,
             reason,
-            detail: detail.to_owned(),
+            detail: subject.detail(),
             summary,
+        }
+    }
+}
+
+/// What a gap is about, apart from its areas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum GapSubject<'a> {
+    /// The areas and the reason say everything.
+    Areas,
+    /// The token cannot read this resource, or not all of it.
+    Permission(Resource),
+    Datacenter(&'a str),
+    /// A list of nodes, in words.
+    Nodes(&'a str),
+    /// The reports of agents and balancers.
+    Reports,
+}
+
+impl GapSubject<'_> {
+    /// Returns the value of [`Unchecked::detail`].
+    pub fn detail(self) -> String {
+        match self {
+            GapSubject::Areas => String::new(),
+            GapSubject::Permission(resource) => format!("{resource}:read"),
+            GapSubject::Datacenter(names) | GapSubject::Nodes(names) => names.to_owned(),
+            GapSubject::Reports => Unchecked::REPORTS.to_owned(),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! The sentence that says what was not checked, and why.
 
-use crate::report::{Area, Unchecked, UncheckedReason};
+use crate::report::{Area, GapSubject, UncheckedReason};
 
-pub(crate) fn gap(areas: &[Area], reason: UncheckedReason, detail: &str) -> String {
+pub(crate) fn gap(areas: &[Area], reason: UncheckedReason, subject: GapSubject<'_>) -> String {
+    let detail = subject.detail();
     let why = match reason {
-        UncheckedReason::Permission if detail.starts_with("operator") => {
-            format!("the token lacks {detail}")
-        }
-        UncheckedReason::Permission => format!("the token lacks {detail} for some or all names"),
+        UncheckedReason::Permission => match subject {
+            GapSubject::Permission(resource) if resource.has_names() => {
+                format!("the token lacks {detail} for some or all names")
+            }
+            _ => format!("the token lacks {detail}"),
+        },
         UncheckedReason::Blocked => "this agent's block_endpoints hides them".to_owned(),
         UncheckedReason::NoServers => "no server answers".to_owned(),
         UncheckedReason::NoLeader => "there is no leader".to_owned(),
@@ -19,12 +22,7 @@ pub(crate) fn gap(areas: &[Area], reason: UncheckedReason, detail: &str) -> Stri
         UncheckedReason::TooManyFailures => "there is no room for all failures".to_owned(),
         UncheckedReason::Other => String::new(),
     };
-    let is_about_reports = detail == Unchecked::REPORTS
-        && !matches!(
-            reason,
-            UncheckedReason::NotAsked | UncheckedReason::NotReported
-        );
-    if is_about_reports {
+    if subject == GapSubject::Reports {
         return format!("the reports of agents and balancers: {why}");
     }
     if areas == Area::ALL {
