@@ -168,10 +168,12 @@ pub(crate) enum Dependency {
     NodeChecks(NodeName),
     /// All checks of the service and its sidecars pass.
     ServiceChecks(ServiceName),
-    /// No instance of the service has failed.
+    /// No instance of the service has failed, apart from those on lost nodes.
     EveryInstance(ServiceName),
     /// At least one instance of the service is usable.
     AnyInstance(ServiceName),
+    /// At least one proxy of the service can take calls.
+    AnyProxy(ServiceName),
     /// No node of the service is lost.
     NodesOf(ServiceName),
     /// The calls that the service makes in the mesh succeed.
@@ -184,6 +186,24 @@ pub(crate) enum Dependency {
 }
 
 impl Dependency {
+    /// Returns what calls in the mesh need of their destination, apart from its nodes.
+    pub fn of_destination(service: &ServiceName) -> [Dependency; 3] {
+        [
+            Dependency::AnyInstance(service.clone()),
+            Dependency::AnyProxy(service.clone()),
+            Dependency::EveryInstance(service.clone()),
+        ]
+    }
+
+    /// True if a service can work although this is broken. It is then a likely cause of failing
+    /// requests, but not a certain one.
+    pub fn is_partial(&self) -> bool {
+        matches!(
+            self,
+            Dependency::EveryInstance(_) | Dependency::NodesOf(_) | Dependency::CallsFrom(_)
+        )
+    }
+
     pub fn agent_of(node: &str) -> Dependency {
         Dependency::Agent(NodeName::from(node).folded())
     }

@@ -2,7 +2,8 @@
 //!
 //! Each finding has at most one *parent*: the finding that supersedes it, or else one that breaks
 //! something that it depends on. A finding without a parent is a *root*, and takes in everything
-//! below it. Roots with the same id are then merged.
+//! below it. Roots with the same id are then merged. A muted problem takes in only what it
+//! certainly causes, so that a mute cannot hide a second fault.
 //!
 //! Invariant: the result depends only on the content of the findings, not on their order. This file
 //! knows no particular rule.
@@ -15,6 +16,7 @@ use tribune_sorted::SortedMap;
 
 use crate::finding::{Dependency, Effects, Escalation, Finding};
 use crate::memory::History;
+use crate::muting::Mutes;
 use crate::report::{ProblemKind, Reason, Severity};
 
 /// A longer chain of causes, which only failing calls can form, becomes more than one problem.
@@ -23,9 +25,13 @@ const CHAIN_LENGTH_MAX: usize = 16;
 const WIDESPREAD_NODES_MIN: usize = 3;
 
 /// Returns the problems, with the worst first.
-pub(crate) fn fold(mut findings: Vec<Finding>, history: &History) -> Vec<Finding> {
+pub(crate) fn fold(
+    mut findings: Vec<Finding>,
+    history: &History,
+    mutes: Mutes<'_>,
+) -> Vec<Finding> {
     findings.order_by(compare_content);
-    let mut roots = fold_effects(findings);
+    let mut roots = fold_effects(findings, mutes);
     roots.retain(|root| !root.is_tentative && !is_aftermath(root, history));
     group_widespread(&mut roots);
     let mut problems = merge_equal_ids(roots);
@@ -72,8 +78,9 @@ struct Placement {
 }
 
 /// Returns the roots, each with everything that follows from it.
-fn fold_effects(findings: Vec<Finding>) -> Vec<Finding> {
-    let parents = parents(&findings);
+fn fold_effects(findings: Vec<Finding>, mutes: Mutes<'_>) -> Vec<Finding> {
+    let muted = muted_positions(&findings, mutes);
+    let parents = parents(&findings, |position| muted.contains(&position));
     let mut roots = SortedMap::new();
     let mut effects = Vec::new();
     for (position, finding) in findings.into_iter().enumerate() {
@@ -97,7 +104,22 @@ fn fold_effects(findings: Vec<Finding>) -> Vec<Finding> {
     roots.into_values().chain(too_far).collect()
 }
 
-fn parents(findings: &[Finding]) -> Vec<Option<Parent>> {
+/// Returns the positions of the muted problems, and of the findings that they certainly cause.
+fn muted_positions(findings: &[Finding], mutes: Mutes<'_>) -> BTreeSet<usize> {
+    if mutes.is_empty() {
+        return BTreeSet::new();
+    }
+    let certain_parents = parents(findings, |_| true);
+    let has_muted_root = |position: &usize| {
+        let root = findings.get(place(*position, &certain_parents).root);
+        root.is_some_and(|root| mutes.rule_for(root).is_some())
+    };
+    (0..findings.len()).filter(has_muted_root).collect()
+}
+
+/// Returns the parent of each finding. If `must_be_certain` is true for the position of a finding,
+/// that finding becomes the parent only of what it certainly causes.
+fn parents(findings: &[Finding], must_be_certain: impl Fn(usize) -> bool) -> Vec<Option<Parent>> {
     let mut superseding = SortedMap::<(ProblemKind, &str), usize>::new();
     for (position, finding) in findings.iter().enumerate() {
         for (kind, key) in &finding.supersedes {
@@ -115,6 +137,9 @@ fn parents(findings: &[Finding]) -> Vec<Option<Parent>> {
     let mut breaking = SortedMap::<&Dependency, usize>::new();
     for (position, finding) in candidates {
         for dependency in &finding.breaks {
+            if dependency.is_partial() && must_be_certain(position) {
+                continue;
+            }
             breaking.entry(dependency).or_insert(position);
         }
     }

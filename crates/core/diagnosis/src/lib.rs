@@ -33,6 +33,7 @@ pub use self::access::{Audience, Viewer, visible_reports};
 use self::facts::Facts;
 use self::finding::Finding;
 pub use self::memory::{Handover, History, Terms};
+use self::muting::Mutes;
 pub use self::old_servers::{FailingRows, of_old_servers};
 pub use self::own_failures::with_own_failures;
 use self::report::{
@@ -48,9 +49,11 @@ pub const PROBLEMS_MAX: usize = 500;
 /// Adds the next facts, and the problems that they show, to a server's history.
 pub fn observe(history: &mut History, facts: &Facts) {
     history.observe_facts(facts);
+    let catalog = rules::CatalogHealth::new(facts, Viewer::unlimited());
+    history.observe_starts(facts, |group| catalog.has_usable(group));
     let findings = rules::apply(RULES, facts, history, Viewer::unlimited());
     history.observe_repairs(&findings, facts.now_ms);
-    let problems = fold::fold(findings, history);
+    let problems = fold::fold(findings, history, Mutes::of(facts));
     history.observe_problems(&problems, facts.now_ms);
 }
 
@@ -68,8 +71,10 @@ pub fn diagnose_by(
 ) -> Diagnosis {
     let findings = rules::apply(rules, facts, history, viewer);
     let mut ranked = Vec::new();
-    for finding in fold::fold(findings, history) {
-        ranked.push((muting::mute_of(&finding, facts, viewer), finding));
+    let mutes = Mutes::of(facts);
+    for finding in fold::fold(findings, history, mutes) {
+        let rule = mutes.rule_for(&finding);
+        ranked.push((rule.map(|rule| muting::visible_part(rule, viewer)), finding));
     }
     ranked.order_by_key(|(mute, _)| mute.is_some());
 

@@ -7,21 +7,40 @@ use crate::facts::{Facts, MuteRule};
 use crate::finding::Finding;
 use crate::report::Mute;
 
-/// Returns the mute of the problem itself, or else that of its whole kind.
-pub(crate) fn mute_of(problem: &Finding, facts: &Facts, viewer: Viewer<'_>) -> Option<Mute> {
-    if facts.mutes.is_empty() {
-        return None;
+/// The operators' requests to mute problems, at one moment.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Mutes<'a> {
+    rules: &'a [MuteRule],
+    now_ms: u64,
+}
+
+impl<'a> Mutes<'a> {
+    pub fn of(facts: &'a Facts) -> Mutes<'a> {
+        Mutes {
+            rules: &facts.mutes,
+            now_ms: facts.now_ms,
+        }
     }
-    let in_force = |id: &str| {
-        let mut rules = facts.mutes.iter();
-        rules.find(|rule| rule.id == id && facts.now_ms < rule.until_ms)
-    };
-    let rule = in_force(&problem.id()).or_else(|| in_force(problem.kind.name()))?;
-    Some(visible_part(rule, viewer))
+
+    pub fn is_empty(self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// Returns the mute of the problem itself, or else that of its whole kind.
+    pub fn rule_for(self, problem: &Finding) -> Option<&'a MuteRule> {
+        if self.is_empty() {
+            return None;
+        }
+        let in_force = |id: &str| {
+            let mut rules = self.rules.iter();
+            rules.find(|rule| rule.id == id && self.now_ms < rule.until_ms)
+        };
+        in_force(&problem.id()).or_else(|| in_force(problem.kind.name()))
+    }
 }
 
 /// Everybody sees that a problem is muted, but only an operator may read who did that, and why.
-fn visible_part(rule: &MuteRule, viewer: Viewer<'_>) -> Mute {
+pub(crate) fn visible_part(rule: &MuteRule, viewer: Viewer<'_>) -> Mute {
     let mut mute = Mute {
         until: GoTime::from_unix_ms(rule.until_ms - rule.until_ms % 1000),
         ..Mute::default()

@@ -6,6 +6,7 @@ use crate::access::{Viewer, visible_reports};
 use crate::finding::{Dependency, Finding};
 use crate::fold::fold;
 use crate::memory::History;
+use crate::muting::Mutes;
 use crate::report::{Diagnosis, ProblemKind};
 use crate::{PROBLEMS_OF_KIND_MAX, rules};
 
@@ -24,7 +25,7 @@ pub fn with_own_failures(
         findings.extend(rules::of_cut_off_agent(&report, now_ms));
     }
     let mut problems = diagnosis.problems;
-    for finding in fold(findings, &History::default()) {
+    for finding in fold(findings, &History::default(), Mutes::default()) {
         let is_listed = finding.kind == ProblemKind::NoServers
             || problems.iter().any(|listed| listed.error == finding.error);
         if !is_listed && problems.len() < PROBLEMS_OF_KIND_MAX {

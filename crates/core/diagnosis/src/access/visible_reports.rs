@@ -10,6 +10,9 @@ use super::viewer::{CallEnds, Viewer};
 /// Returns the reports of the nodes that `viewer` may read. An activity of a service also needs
 /// read access to that service, and calls in the mesh need the same as their statistics. All other
 /// activities need `operator:read`, because their errors name paths and addresses of the machine.
+///
+/// The error of a balanced request or a call may name an instance on any node. It is left out
+/// unless the viewer may read all nodes.
 pub fn visible_reports(reports: &[KnownReport], viewer: Viewer<'_>) -> Vec<KnownReport> {
     let filter = viewer.filter();
     let is_visible = |activity: &Activity| {
@@ -31,6 +34,9 @@ pub fn visible_reports(reports: &[KnownReport], viewer: Viewer<'_>) -> Vec<Known
         }
         let mut report = Report::clone(&known.report);
         report.activities.retain(|row| is_visible(&row.activity));
+        if !viewer.reads_all(Resource::Node) {
+            remove_errors_about_instances(&mut report);
+        }
         if !viewer.is_operator() {
             report.balancers.clear();
             report.omitted = 0;
@@ -43,4 +49,14 @@ pub fn visible_reports(reports: &[KnownReport], viewer: Viewer<'_>) -> Vec<Known
         }
     }
     visible
+}
+
+fn remove_errors_about_instances(report: &mut Report) {
+    for row in &mut report.activities {
+        if matches!(row.activity.part, Part::Route | Part::MeshCalls)
+            && let Some(last) = &mut row.last_failure
+        {
+            last.failure.error.clear();
+        }
+    }
 }

@@ -8,6 +8,7 @@ use tribune_state::catalog::CheckRow;
 use super::clock_offsets::ClockOffsets;
 use super::known_services::KnownServices;
 use super::server_states::{ServerStates, UnhealthyPeriod};
+use super::starting_services::{InstanceGroup, StartingServices};
 use super::unsteady_checks::UnsteadyChecks;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
@@ -33,6 +34,7 @@ pub struct History {
     broken: SortedSet<Dependency>,
     repaired_at_ms: SortedMap<Dependency, u64>,
     services: KnownServices,
+    starts: StartingServices,
     checks: UnsteadyChecks,
     clocks: ClockOffsets,
 }
@@ -54,6 +56,15 @@ impl History {
         self.checks.observe(facts);
         self.clocks.observe(facts);
         self.services.observe(&facts.view, now_ms);
+    }
+
+    /// Notes which services are trying to start. `has_usable` must count all instances.
+    pub(crate) fn observe_starts(
+        &mut self,
+        facts: &Facts,
+        has_usable: impl Fn(&InstanceGroup) -> bool,
+    ) {
+        self.starts.observe(facts, has_usable);
     }
 
     /// Notes what is no longer broken. `findings` must be those of all rules, before folding.
@@ -119,6 +130,11 @@ impl History {
     /// True if a few restarts would explain all recent changes of the check.
     pub(crate) fn may_be_restarts(&self, check: &CheckRow) -> bool {
         self.checks.may_be_restarts(check)
+    }
+
+    /// Returns since when the group has had new instances, but no usable one.
+    pub(crate) fn starting_since_ms(&self, group: &InstanceGroup) -> Option<u64> {
+        self.starts.since_ms(group)
     }
 
     /// True if this server has seen the service leave the catalog.

@@ -1,6 +1,7 @@
 //! Calls that intentions deny.
 
 use tribune_mesh_model::intention::Verdict;
+use tribune_outcomes::{Cause, Part};
 
 use super::*;
 
@@ -145,5 +146,25 @@ fn a_denied_tcp_connection_that_seems_to_break_is_no_failure() {
             total,
             "{is_tcp} {cause:?} {verdict:?}"
         );
+    }
+}
+
+#[test]
+fn the_report_of_a_lost_connection_is_no_failure_if_the_call_is_denied() {
+    for (caller, cause, verdict, total) in [
+        ("web", Cause::ConnectionLost, Verdict::Deny, 0),
+        ("web", Cause::ConnectionLost, Verdict::Allow, 1),
+        ("web", Cause::Unreachable, Verdict::Deny, 1),
+        ("api", Cause::ConnectionLost, Verdict::Deny, 1),
+    ] {
+        let mut world = World::formed();
+        world.decision.verdict = verdict;
+        let pair = world.fail_calls("web", "db");
+        pair.is_tcp = true;
+        pair.cause = FailureCause::Broken;
+        let report = world.report("n1", Part::MeshCalls, "db", cause.clone());
+        report.activity.name = caller.to_owned();
+        let case = format!("{caller} {cause:?} {verdict:?}");
+        assert_eq!(world.diagnose().total, total, "{case}");
     }
 }

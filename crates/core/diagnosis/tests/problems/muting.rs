@@ -2,7 +2,9 @@
 
 use tribune_diagnosis::PROBLEMS_OF_KIND_MAX;
 use tribune_diagnosis::report::{ProblemKind, Severity, Verdict};
+use tribune_outcomes::{Cause, Part};
 
+use super::outcomes::world_with_one_of_two_nodes_lost;
 use super::*;
 
 fn mute(world: &mut World, id: &str) {
@@ -59,4 +61,83 @@ fn only_an_operator_reads_who_muted_a_problem_and_why() {
     let mut diagnosis = world.diagnose_with(&[(Resource::Service, ""), (Resource::Node, "")]);
     let mute = diagnosis.problems.remove(0).mute.unwrap();
     assert_eq!((mute.reason.as_str(), mute.by.as_str()), ("", ""));
+}
+
+fn unmuted_ids(world: &mut World) -> Vec<String> {
+    let problems = world.diagnose().problems.into_iter();
+    let unmuted = problems.filter(|problem| problem.mute.is_none());
+    unmuted.map(|problem| problem.id).collect()
+}
+
+#[test]
+fn a_mute_hides_failing_requests_only_if_no_instance_is_left() {
+    let mut world = world_with_one_of_two_nodes_lost();
+    world.report("n3", Part::Route, "web", Cause::TimedOut);
+    world.fail_calls("shop", "web");
+    assert_eq!(world.ids(), ["node-lost/n1"]);
+    mute(&mut world, "node-lost/n1");
+    assert_eq!(
+        unmuted_ids(&mut world),
+        ["requests-failing/web", "calls-failing/web"]
+    );
+
+    world.remove_node("n2");
+    assert_eq!(world.ids(), ["node-lost/n1"]);
+    assert_eq!(world.diagnose().status, Verdict::Well);
+}
+
+#[test]
+fn a_problem_that_is_not_muted_may_explain_what_a_muted_one_does_not() {
+    let mut world = world_with_one_of_two_nodes_lost();
+    world.set_instance("n4", "web", "passing");
+    world.set_node("n4", "serfHealth", "critical");
+    world.report("n3", Part::Route, "web", Cause::TimedOut);
+    mute(&mut world, "node-lost/n1");
+    assert_eq!(unmuted_ids(&mut world), ["node-lost/n4"]);
+    assert_eq!(world.diagnose().problems[0].requests.len(), 1);
+}
+
+#[test]
+fn a_mute_does_not_hide_the_failures_of_a_caller_that_still_has_instances() {
+    let mut world = World::formed();
+    world.set_with_sidecar("n1", "db", "critical");
+    for (source, destination) in [("shop", "web"), ("web", "api"), ("api", "db")] {
+        world.fail_calls(source, destination);
+    }
+    assert_eq!(world.ids(), ["service-failing/db"]);
+    mute(&mut world, "service-failing/db");
+    assert_eq!(unmuted_ids(&mut world), ["calls-failing/api"]);
+}
+
+#[test]
+fn a_mute_hides_failing_calls_if_no_sidecar_is_left() {
+    let hanging = CheckRow {
+        output: "Success\nThe proxy fails calls: it seems to hang.".to_owned(),
+        ..check("db:1", "passing")
+    };
+    for (check, id) in [
+        (check("db:1", "critical"), "sidecar-failing/db"),
+        (hanging, "proxy-failing/db"),
+    ] {
+        let mut world = World::formed();
+        world.set_with_sidecar("n1", "db", "passing");
+        world.set_with_sidecar("n2", "db", "passing");
+        world.register("n1", Some(sidecar("db")), check.clone());
+        world.fail_calls("web", "db");
+        mute(&mut world, id);
+        assert_eq!(unmuted_ids(&mut world), ["calls-failing/db"]);
+        world.register("n2", Some(sidecar("db")), check);
+        assert_eq!(world.ids(), [id]);
+    }
+}
+
+#[test]
+fn a_mute_silences_all_callers_of_a_retired_service() {
+    let mut world = World::formed();
+    world
+        .report("n1", Part::Dns, "shop", Cause::NoInstance)
+        .has_succeeded = true;
+    world.fail_calls("web", "shop").cause = FailureCause::NoInstance;
+    mute(&mut world, "service-missing/shop");
+    assert_eq!(world.diagnose().status, Verdict::Well);
 }

@@ -39,7 +39,7 @@ impl World {
         let reporter = Reporter {
             kind: ReporterKind::Agent,
             node: node.to_owned(),
-            id: format!("{node}@10.0.0.1"),
+            id: format!("{node} at 10.0.0.1"),
         };
         self.outcomes.reports.push(KnownReport {
             report: Arc::new(Report::new(reporter, vec![activity], Vec::new())),
@@ -62,7 +62,15 @@ impl World {
         self.agents = names.iter().map(agent).collect();
     }
 
-    fn ids(&mut self) -> Vec<String> {
+    pub fn remove_node(&mut self, node: &str) {
+        let removal = Deregister {
+            node: node.into(),
+            ..Deregister::default()
+        };
+        self.write(Command::Catalog(CatalogCommand::Deregister(removal)));
+    }
+
+    pub fn ids(&mut self) -> Vec<String> {
         let problems = self.diagnose().problems.into_iter();
         problems.map(|problem| problem.id).collect()
     }
@@ -123,6 +131,35 @@ fn a_route_is_explained_by_a_lost_node_but_not_by_an_instance_that_it_avoids() {
 }
 
 #[test]
+fn a_lost_node_does_not_explain_the_error_responses_of_other_instances() {
+    for (part, id) in [
+        (Part::Route, "requests-failing/web"),
+        (Part::MeshCalls, "calls-failing/web"),
+    ] {
+        let mut world = world_with_one_of_two_nodes_lost();
+        world.report("n3", part, "web", Cause::Unreachable);
+        assert_eq!(world.ids(), ["node-lost/n1"]);
+        world.report("n4", part, "web", Cause::ErrorStatus { status: 500 });
+        assert_eq!(world.ids(), ["node-lost/n1", id]);
+    }
+
+    let mut world = world_with_one_of_two_nodes_lost();
+    world.fail_calls("shop", "web").cause = FailureCause::Unreachable;
+    assert_eq!(world.ids(), ["node-lost/n1"]);
+    world.fail_calls("blog", "web").cause = FailureCause::ErrorResponses;
+    assert_eq!(world.ids(), ["node-lost/n1", "calls-failing/web"]);
+}
+
+/// `web` runs on n1, which is lost, and on n2.
+pub fn world_with_one_of_two_nodes_lost() -> World {
+    let mut world = World::formed();
+    world.set_with_sidecar("n1", "web", "passing");
+    world.set_with_sidecar("n2", "web", "passing");
+    world.set_node("n1", "serfHealth", "critical");
+    world
+}
+
+#[test]
 fn failing_requests_make_planned_work_critical() {
     let mut world = World::formed();
     world.set_instance("n1", "web", "passing");
@@ -154,11 +191,7 @@ fn removing_a_crashed_service_repairs_nothing() {
     world.report("n2", Part::Dns, "shop", Cause::NoInstance);
     world.fail_calls("web", "shop");
     assert_eq!(world.ids(), ["service-failing/shop"]);
-    let removal = Deregister {
-        node: "n1".into(),
-        ..Deregister::default()
-    };
-    world.write(Command::Catalog(CatalogCommand::Deregister(removal)));
+    world.remove_node("n1");
     let problem = world.expect(&["critical: shop is missing."]);
     assert_eq!(problem.callers.names, ["web"]);
 }
@@ -321,6 +354,41 @@ fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
 }
 
 #[test]
+fn the_report_about_a_proxy_does_not_replace_a_worse_note() {
+    let mut world = World::formed();
+    world.set_with_sidecar("n1", "db", "passing");
+    let noted = CheckRow {
+        output: "Success\nThe proxy fails calls: cannot listen on :80.".to_owned(),
+        ..check("db:1", "passing")
+    };
+    world.register("n1", Some(sidecar("db")), noted);
+    let activity = world.report("n1", Part::ProxyUpdates, "db", Cause::Unknown);
+    activity.activity.name = "db-sidecar-proxy".to_owned();
+    let summary = "critical: db: 1 of 1 instance has a proxy that hangs or cannot open a port.";
+    assert_eq!(world.expect(&[summary]).reason, Reason::ProxyNote);
+}
+
+#[test]
+fn a_silent_agent_does_not_run_if_its_node_has_another_address() {
+    for (id, kind, total) in [
+        ("n1 at 10.0.0.1", ReporterKind::Agent, 1),
+        ("n1 at 10.0.0.2", ReporterKind::Agent, 0),
+        ("n1 at fd00::2", ReporterKind::Agent, 0),
+        ("an ID of a later version", ReporterKind::Agent, 1),
+        ("edge at 10.0.0.2", ReporterKind::Balancer, 1),
+    ] {
+        let mut world = World::formed();
+        world.run_agents(&["n1"]);
+        world.set_node("n1", "serfHealth", "passing");
+        world.report("n1", Part::Join, "", Cause::NameTaken);
+        world.last_report().reporter.id = id.to_owned();
+        world.last_report().reporter.kind = kind;
+        world.outcomes.reports[0].is_silent = true;
+        assert_eq!(world.diagnose().total, total, "{id}");
+    }
+}
+
+#[test]
 fn a_silent_reporter_is_a_problem_only_while_its_agent_runs_and_its_failures_are_not() {
     let mut world = World::formed();
     world.report("n1", Part::HttpApi, "", Cause::Unknown);
@@ -377,6 +445,50 @@ fn a_limited_token_sees_only_the_failures_of_its_services() {
     assert_eq!(
         diagnosis.problems[0].reason,
         Reason::Observed(Cause::NoInstance)
+    );
+}
+
+#[test]
+fn an_error_that_may_name_an_instance_needs_read_access_to_all_nodes() {
+    for (part, readable_nodes, error) in [
+        (Part::Route, "n1", ""),
+        (Part::MeshCalls, "n1", ""),
+        (Part::Dns, "n1", "raw error"),
+        (Part::Route, "", "raw error"),
+        (Part::MeshCalls, "", "raw error"),
+    ] {
+        let mut world = World::formed();
+        world.report("n1", part, "web", Cause::TimedOut);
+        let readable = [(Resource::Service, ""), (Resource::Node, readable_nodes)];
+        let problem = world.diagnose_with(&readable).problems.remove(0);
+        assert_eq!(problem.error, error, "{part:?}");
+        assert_eq!(problem.reason, Reason::Observed(Cause::TimedOut));
+    }
+}
+
+#[test]
+fn the_sentence_of_a_gap_names_its_subject() {
+    let mut world = World::formed();
+    world.outcomes.is_incomplete = true;
+    let readable = [(Resource::Service, ""), (Resource::Node, "")];
+    let gaps = world.diagnose_with(&readable).unchecked;
+    let shown: Vec<_> = gaps.iter().map(|gap| [&gap.detail, &gap.summary]).collect();
+    assert_eq!(
+        shown,
+        [
+            [
+                "key:read",
+                "configuration: the token lacks key:read for some or all names"
+            ],
+            [
+                "operator:read",
+                "servers, disks, backups, certificates, copies: the token lacks operator:read"
+            ],
+            [
+                "reports",
+                "the reports of agents and balancers: there is no room for all failures"
+            ],
+        ]
     );
 }
 

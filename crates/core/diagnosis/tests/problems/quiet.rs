@@ -57,6 +57,59 @@ fn a_new_application_may_start_after_its_first_probe_but_its_own_word_counts_at_
     world.expect(&["critical: db has no healthy instance."]);
 }
 
+/// Replaces the instance of `web` on n1 with a new one, and lets ten seconds pass.
+fn start_web_again(world: &mut World) -> usize {
+    world.remove_node("n1");
+    world.diagnose();
+    set_web(world, "n1", "critical", "connection refused");
+    world.diagnose();
+    world.now_ms += 10_000;
+    world.diagnose().total
+}
+
+#[test]
+fn a_service_in_a_crash_loop_gets_the_time_to_start_only_once() {
+    let mut world = World::formed();
+    let totals = [(); 9].map(|()| start_web_again(&mut world));
+    assert_eq!(totals, [0, 1, 1, 1, 1, 1, 1, 1, 1]);
+    world.expect(&["critical: web has no healthy instance."]);
+
+    set_web(&mut world, "n1", "passing", "ok");
+    world.expect(&[]);
+    assert_eq!(start_web_again(&mut world), 0);
+}
+
+#[test]
+fn a_service_that_was_gone_for_a_minute_gets_the_time_to_start_again() {
+    let mut world = World::formed();
+    start_web_again(&mut world);
+    world.remove_node("n1");
+    world.now_ms += 60_000;
+    assert_eq!(start_web_again(&mut world), 0);
+}
+
+#[test]
+fn a_long_deployment_is_quiet_while_an_instance_serves() {
+    let mut world = World::formed();
+    set_web(&mut world, "n2", "passing", "ok");
+    assert_eq!([(); 4].map(|()| start_web_again(&mut world)), [0; 4]);
+}
+
+#[test]
+fn a_sidecar_in_a_crash_loop_is_not_taken_for_a_restart() {
+    let mut world = World::formed();
+    let totals = [(); 5].map(|()| {
+        world.remove_node("n1");
+        world.set_instance("n1", "db", "passing");
+        world.diagnose();
+        let listens = agent_check("db:1", "tcp", "critical", "connection refused");
+        world.register("n1", Some(sidecar("db")), listens);
+        world.now_ms += 4000;
+        world.diagnose().total
+    });
+    assert_eq!(totals, [0, 0, 0, 1, 1]);
+}
+
 #[test]
 fn a_new_instance_neither_hides_nor_adds_to_a_real_failure() {
     let mut world = World::formed();

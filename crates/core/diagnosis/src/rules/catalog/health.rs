@@ -13,11 +13,12 @@ use super::aliases::{self, Echo};
 use super::{is_critical, is_failing};
 use crate::access::Viewer;
 use crate::facts::Facts;
+use crate::memory::InstanceGroup;
 
 /// An instance, by its node's name in lower case and its id. The node itself has the empty id.
 type InstanceKey<'a> = (NodeName, &'a str);
 
-pub(in crate::rules) struct CatalogHealth<'a> {
+pub(crate) struct CatalogHealth<'a> {
     pub tables: &'a CatalogTables,
     pub now_ms: u64,
     /// The notable checks, except for `echoes`. A lost node has only the check that says so.
@@ -33,7 +34,7 @@ pub(in crate::rules) struct CatalogHealth<'a> {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::rules) struct InstanceCounts {
+pub(crate) struct InstanceCounts {
     /// The instances that pass all their checks, including those of their nodes.
     pub passing: usize,
     /// The instances without a critical check. An instance without any check is usable.
@@ -99,6 +100,14 @@ impl<'a> CatalogHealth<'a> {
     /// Counts the proxies at which the mesh reaches a service.
     pub fn sidecars(&self, service: &ServiceName) -> InstanceCounts {
         self.count(self.tables.endpoints(service))
+    }
+
+    pub fn has_usable(&self, group: &InstanceGroup) -> bool {
+        let counts = match group {
+            InstanceGroup::Applications(service) => self.instances(service),
+            InstanceGroup::Sidecars(service) => self.sidecars(service),
+        };
+        counts.usable > 0
     }
 
     fn count(&self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> InstanceCounts {

@@ -15,6 +15,7 @@ use super::{
     settling,
 };
 use crate::finding::{Dependency, Finding};
+use crate::memory::InstanceGroup;
 use crate::report::{ProblemKind, Severity};
 use crate::rules::Evidence;
 
@@ -64,7 +65,7 @@ impl<'a> Symptom<'a> {
             ProblemKind::ServiceFailing | ProblemKind::SidecarFailing => {
                 // An alias changes with its origin, so its own changes say nothing.
                 let is_unsteady = check.kind != ALIAS && flaps(check, evidence);
-                is_settling(check, row, &evidence.catalog) && !is_unsteady
+                is_settling(check, row, evidence) && !is_unsteady
             }
             ProblemKind::CheckFlapping => !flaps(check, evidence),
             _ => false,
@@ -113,10 +114,12 @@ fn kind_of(check: &CheckRow, row: &ServiceRow, catalog: &CatalogHealth<'_>) -> O
     }
 }
 
-fn is_settling(check: &CheckRow, row: &ServiceRow, catalog: &CatalogHealth<'_>) -> bool {
+fn is_settling(check: &CheckRow, row: &ServiceRow, evidence: &Evidence<'_>) -> bool {
+    let catalog = &evidence.catalog;
     let now_ms = catalog.now_ms;
     if settling::is_starting(check, now_ms) {
-        return true;
+        let since_ms = evidence.history.starting_since_ms(&InstanceGroup::of(row));
+        return since_ms.is_none_or(|since_ms| settling::may_still_start(since_ms, now_ms));
     }
     if is_sidecar(row) {
         return settling::may_be_restart_of_sidecar(check, now_ms);
@@ -214,13 +217,13 @@ fn of_service(symptoms: &[Symptom<'_>], catalog: &CatalogHealth<'_>) -> Option<F
             .effects
             .unavailable
             .insert(worst.service.to_string());
+        finding.breaks.push(if worst.is_of_sidecar {
+            Dependency::AnyProxy(service.clone())
+        } else {
+            Dependency::AnyInstance(service.clone())
+        });
     }
-    if is_unavailable && !worst.is_of_sidecar {
-        finding
-            .breaks
-            .push(Dependency::AnyInstance(service.clone()));
-    }
-    if is_unavailable || (worst.is_failure() && is_critical(worst.check)) {
+    if worst.is_failure() && is_critical(worst.check) {
         finding
             .breaks
             .push(Dependency::EveryInstance(service.clone()));

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use tribune_state::View;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 
-pub(super) use self::health::CatalogHealth;
-pub(crate) use self::settling::is_lasting_failure;
+pub(crate) use self::health::CatalogHealth;
+pub(crate) use self::settling::{has_never_passed, is_lasting_failure};
 use super::mesh::proxy_notes;
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Reason, Subject};
@@ -82,7 +82,7 @@ pub(crate) fn is_flapping(check: &CheckRow, now_ms: u64) -> bool {
 }
 
 /// Returns `None` if the check passes, or if it began to fail before this server started.
-fn failing_since_ms(check: &CheckRow) -> Option<u64> {
+pub(crate) fn failing_since_ms(check: &CheckRow) -> Option<u64> {
     let since_ms = u64::from(check.changes.since_s()) * 1000;
     (is_failing(check) && since_ms > 0).then_some(since_ms)
 }

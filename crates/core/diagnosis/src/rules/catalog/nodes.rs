@@ -92,13 +92,10 @@ fn add_effects(finding: &mut Finding, check: &CheckRow, catalog: &CatalogHealth<
         } else {
             finding.effects.affected.insert(row.service.to_string());
         }
-        if is_unavailable || is_failure {
-            finding
-                .breaks
-                .push(Dependency::EveryInstance(service.clone()));
-        }
         if is_loss(check) {
             finding.breaks.push(Dependency::NodesOf(service));
+        } else if is_failure {
+            finding.breaks.push(Dependency::EveryInstance(service));
         }
     }
 }

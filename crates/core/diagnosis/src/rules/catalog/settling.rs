@@ -30,6 +30,12 @@ pub(super) fn is_starting(check: &CheckRow, now_ms: u64) -> bool {
     may_be_early && has_never_passed(check) && began_within(check, FIRST_PASS_MS_MAX, now_ms)
 }
 
+/// True if a service that has waited for a usable instance since `since_ms` may wait longer. It
+/// gets the same time as one check, however often its instances are replaced.
+pub(super) fn may_still_start(since_ms: u64, now_ms: u64) -> bool {
+    now_ms.abs_diff(since_ms) < FIRST_PASS_MS_MAX
+}
+
 /// True if a check of an application has failed for no longer than a restart would explain.
 pub(super) fn may_be_restart(check: &CheckRow, now_ms: u64) -> bool {
     let interval_ns = duration::parse(&check.interval).unwrap_or_default();
@@ -59,7 +65,7 @@ pub(super) fn is_probe(check: &CheckRow) -> bool {
     is_run_by_agent(check) && check.kind != TTL && check.kind != ALIAS
 }
 
-fn has_never_passed(check: &CheckRow) -> bool {
+pub(crate) fn has_never_passed(check: &CheckRow) -> bool {
     is_critical(check) && check.changes.has_first_status()
 }
 

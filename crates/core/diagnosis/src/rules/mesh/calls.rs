@@ -84,7 +84,13 @@ fn of_pair(pair: &FailingCalls, cause: FailureCause, facts: &Facts) -> Finding {
     if is_local {
         finding
             .depends_on
-            .push(Dependency::EveryInstance(service.clone()));
+            .extend(Dependency::of_destination(&service));
+        // A response cannot come from a lost node.
+        if cause != FailureCause::ErrorResponses {
+            finding
+                .depends_on
+                .push(Dependency::NodesOf(service.clone()));
+        }
         if reaches_application(cause) {
             finding.depends_on.push(Dependency::CallsFrom(service));
         }

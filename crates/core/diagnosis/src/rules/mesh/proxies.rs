@@ -24,16 +24,20 @@ struct Trouble<'a> {
 }
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
-    // An agent may write both a note and a report. The report comes later, and replaces the note.
+    // An agent may write both a note and a report. The report replaces the note unless its fault is
+    // milder, which it is if the agent knows no cause for an error.
     let mut by_proxy = SortedMap::<(NodeName, &str), Trouble<'_>>::new();
     for trouble in noted(&evidence.catalog)
         .into_iter()
         .chain(reported(evidence))
     {
-        by_proxy.insert(
-            (trouble.proxy.node.folded(), trouble.proxy.id.as_str()),
-            trouble,
-        );
+        let key = (trouble.proxy.node.folded(), trouble.proxy.id.as_str());
+        let is_milder = by_proxy
+            .get(&key)
+            .is_some_and(|known| trouble.fault < known.fault);
+        if !is_milder {
+            by_proxy.insert(key, trouble);
+        }
     }
     let mut by_service = SortedMap::<_, Vec<Trouble<'_>>>::new();
     for trouble in by_proxy.into_values() {
@@ -127,6 +131,9 @@ fn of_service(troubles: Vec<Trouble<'_>>, catalog: &CatalogHealth<'_>) -> Vec<Fi
         .filter(|trouble| catalog.is_usable(trouble.proxy))
         .count();
     let is_none_left = in_use > 0 && in_use >= proxies.usable;
+    let all_hang = troubles
+        .iter()
+        .all(|trouble| trouble.fault == ProxyFault::Hangs);
 
     let mut findings = Vec::new();
     for Trouble {
@@ -145,6 +152,9 @@ fn of_service(troubles: Vec<Trouble<'_>>, catalog: &CatalogHealth<'_>) -> Vec<Fi
             finding
                 .breaks
                 .push(Dependency::EveryInstance(service.folded()));
+        }
+        if is_none_left && all_hang {
+            finding.breaks.push(Dependency::AnyProxy(service.folded()));
         }
         findings.push(finding);
     }

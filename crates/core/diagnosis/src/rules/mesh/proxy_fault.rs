@@ -4,11 +4,12 @@ use tribune_outcomes::Cause;
 
 use crate::report::ProblemKind;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// A worse fault compares as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ProxyFault {
-    Hangs,
-    CannotListen,
     Outdated,
+    CannotListen,
+    Hangs,
 }
 
 impl ProxyFault {

@@ -1,11 +1,13 @@
 //! Lookups, requests and calls for a service that fail. A service has one such problem, however
 //! many agents and balancers report it.
 
+use tribune_mesh_model::intention::Verdict;
 use tribune_outcomes::{Cause, Part};
 use tribune_state::ServiceName;
 use tribune_state::acl::Resource;
 
 use super::{FailingActivity, failing_activities};
+use crate::facts::ServicePair;
 use crate::finding::{Dependency, Escalation, Finding};
 use crate::report::{ProblemKind, Reason};
 use crate::rules::Evidence;
@@ -64,10 +66,7 @@ fn of_activity(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
     if evidence.viewer.reads_all(Resource::Node) && !evidence.viewer.audience.blocks_catalog {
         finding.kind = ProblemKind::ServiceMissing;
         finding.reason = Reason::NotInCatalog;
-        finding.breaks = vec![
-            Dependency::AnyInstance(service.clone()),
-            Dependency::EveryInstance(service),
-        ];
+        finding.breaks = vec![Dependency::AnyInstance(service)];
     }
     Some(finding)
 }
@@ -75,7 +74,8 @@ fn of_activity(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
 /// The leader's statistics of calls know the intentions and the datacenter of the destination,
 /// which a report does not. So they alone decide about denied calls and remote ones.
 fn is_covered_by_call_statistics(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
-    if *failing.cause() == Cause::IntentionDenies {
+    // An older proxy denies a call by closing its connection.
+    if *failing.cause() == Cause::ConnectionLost && is_denied(failing, evidence) {
         return true;
     }
     let calls = evidence.facts.leader.calls.iter();
@@ -84,6 +84,16 @@ fn is_covered_by_call_statistics(failing: &FailingActivity<'_>, evidence: &Evide
             && pair.source == failing.activity.name
             && pair.destination == failing.activity.service
     })
+}
+
+fn is_denied(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
+    let pair = ServicePair {
+        source: failing.activity.name.clone(),
+        destination: failing.activity.service.clone(),
+        datacenter: String::new(),
+    };
+    let decision = evidence.facts.decisions.get(&pair);
+    decision.is_some_and(|decision| decision.verdict == Verdict::Deny)
 }
 
 /// Compares a part that finds no instance with a catalog that has some.
@@ -99,13 +109,17 @@ fn explain_by_catalog(
     } else {
         evidence.catalog.instances(&service).passing
     };
-    finding
-        .depends_on
-        .push(Dependency::AnyInstance(service.clone()));
     if is_in_mesh {
         finding
             .depends_on
-            .push(Dependency::EveryInstance(service.clone()));
+            .extend(Dependency::of_destination(&service));
+        finding
+            .depends_on
+            .push(Dependency::NodesOf(service.clone()));
+    } else {
+        finding
+            .depends_on
+            .push(Dependency::AnyInstance(service.clone()));
     }
     if passing == 0 {
         // A part may be set to avoid instances with warnings too.
@@ -139,13 +153,15 @@ fn dependencies_of_attempt(failing: &FailingActivity<'_>, service: ServiceName) 
         failing.cause(),
         Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }
     );
-    match failing.activity.part {
-        Part::Route if is_about_instance => vec![
-            Dependency::AnyInstance(service.clone()),
-            Dependency::NodesOf(service),
-        ],
-        Part::Route if is_about_token => vec![Dependency::balancers_on(failing.node())],
-        Part::MeshCalls if is_about_instance => vec![Dependency::EveryInstance(service)],
-        _ => Vec::new(),
+    let mut dependencies = match failing.activity.part {
+        Part::Route if is_about_instance => vec![Dependency::AnyInstance(service.clone())],
+        Part::MeshCalls if is_about_instance => Dependency::of_destination(&service).into(),
+        Part::Route if is_about_token => return vec![Dependency::balancers_on(failing.node())],
+        _ => return Vec::new(),
+    };
+    // A response cannot come from a lost node.
+    if !matches!(failing.cause(), Cause::ErrorStatus { .. }) {
+        dependencies.push(Dependency::NodesOf(service));
     }
+    dependencies
 }

@@ -1,7 +1,10 @@
 //! Balancers and agents that have stopped reporting without saying that they were shutting down.
 
-use tribune_outcomes::KnownReport;
+use std::net::IpAddr;
+
+use tribune_outcomes::{KnownReport, Reporter, ReporterKind};
 use tribune_sorted::SortedSet;
+use tribune_state::catalog::CatalogTables;
 
 use crate::finding::{Dependency, Finding};
 use crate::report::{ProblemKind, Reason, Severity};
@@ -21,12 +24,34 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     let agents = evidence.facts.agents.iter();
     let running: SortedSet<&str> = agents.map(|agent| agent.name.as_str()).collect();
     silent.retain(|known| running.contains(known.report.reporter.node.as_str()));
+    let catalog = evidence.catalog.tables;
+    silent.retain(|known| !is_namesake(&known.report.reporter, catalog));
 
     let now_ms = evidence.facts.now_ms;
     silent
         .into_iter()
         .map(|known| of_reporter(known, now_ms))
         .collect()
+}
+
+/// True if the reporter is an agent whose node has another address in the catalog. The running
+/// agent of that name is then a different process.
+fn is_namesake(reporter: &Reporter, catalog: &CatalogTables) -> bool {
+    let node = catalog.node(&reporter.node.as_str().into());
+    let registered = node.and_then(|node| node.address.parse::<IpAddr>().ok());
+    match (agent_address(reporter), registered) {
+        (Some(own), Some(registered)) => own != registered,
+        _ => false,
+    }
+}
+
+/// The ID of an agent ends with its advertised address, as in `n1 at 10.0.0.1`.
+fn agent_address(reporter: &Reporter) -> Option<IpAddr> {
+    if reporter.kind != ReporterKind::Agent {
+        return None;
+    }
+    let (_, address) = reporter.id.rsplit_once(' ')?;
+    address.parse().ok()
 }
 
 fn of_reporter(known: &KnownReport, now_ms: u64) -> Finding {
