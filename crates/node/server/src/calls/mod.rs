@@ -163,7 +163,7 @@ pub(super) async fn call(
             .await
             .map(CallOutcome::Diagnosis),
         ServerCall::Activities(audience) => {
-            let json = diagnosis::activities(server, audience, &permissions.await?).await?;
+            let json = diagnosis::activities(server, audience, permissions.await?).await?;
             Ok(CallOutcome::Activities(json))
         }
         ServerCall::Mode(change) => mode::call(server, change, caller).await,

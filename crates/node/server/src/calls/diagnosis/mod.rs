@@ -6,6 +6,7 @@
 //! a whole round, so callers that arrive meanwhile wait for that round instead of starting another.
 //! A round never waits for another datacenter, and only briefly for the leader.
 
+mod answers;
 mod ask;
 mod calls;
 mod gather;
@@ -14,10 +15,11 @@ mod probes;
 mod reports;
 pub(super) mod state;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_base::clock::wall_ms;
 use tribune_base::task::spawn_blocking;
@@ -29,7 +31,8 @@ use tribune_outcomes::ActivityList;
 use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
 
-use self::state::{Basis, DiagnosisState, Memory, Round, lock};
+use self::answers::Answers;
+use self::state::{Basis, DiagnosisState, Memory, Round};
 use crate::Server;
 
 /// The longest time for which a round's facts are reused for further requests.
@@ -42,9 +45,6 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of answers that are cached until the facts about the cluster's health are
-/// gathered again. Callers who may see different parts of the diagnosis need separate answers.
-const ANSWERS_MAX: usize = 16;
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
 /// permissions may see.
@@ -53,46 +53,60 @@ pub(super) async fn answer(
     audience: Audience,
     permissions: Permissions,
 ) -> Result<Bytes, ClusterError> {
-    let round = fresh_round(server).await?;
-    let key = (permissions.id(), audience);
-    if let Some(answer) = lock(&round.answers).get(&key) {
-        return Ok(answer.clone());
-    }
-    let work = move || {
-        let viewer = Viewer {
-            permissions: &permissions,
-            audience,
-        };
-        let diagnosis = diagnose(&round.facts, &round.history, viewer);
-        let answer = Bytes::from(serde_json::to_vec(&diagnosis).unwrap_or_default());
-        let mut answers = lock(&round.answers);
-        if answers.len() < ANSWERS_MAX {
-            answers.insert(key, answer.clone());
-        }
-        answer
-    };
-    spawn_blocking(work)
-        .await
-        .map_err(|_| ClusterError::Stopping)
+    let diagnosis =
+        |round: &Round, viewer: Viewer<'_>| diagnose(&round.facts, &round.history, viewer);
+    answer_from_round(
+        server,
+        audience,
+        permissions,
+        |round| &round.diagnoses,
+        diagnosis,
+    )
+    .await
 }
 
 /// Returns the reports of outcomes that a caller with these permissions may see, as JSON.
 pub(super) async fn activities(
     server: &Server,
     audience: Audience,
-    permissions: &Permissions,
+    permissions: Permissions,
+) -> Result<Bytes, ClusterError> {
+    let list = |round: &Round, viewer: Viewer<'_>| {
+        let outcomes = &round.facts.outcomes;
+        ActivityList {
+            reports: visible_reports(&outcomes.reports, viewer),
+            is_complete: outcomes.not_fetched.is_none() && !outcomes.is_incomplete,
+        }
+    };
+    answer_from_round(
+        server,
+        audience,
+        permissions,
+        |round| &round.activities,
+        list,
+    )
+    .await
+}
+
+/// Returns, as JSON, what `build` makes of a fresh round. `cache` selects where the round keeps it.
+async fn answer_from_round<T: Serialize + 'static>(
+    server: &Server,
+    audience: Audience,
+    permissions: Permissions,
+    cache: fn(&Round) -> &Answers,
+    build: fn(&Round, Viewer<'_>) -> T,
 ) -> Result<Bytes, ClusterError> {
     let round = fresh_round(server).await?;
-    let outcomes = &round.facts.outcomes;
-    let viewer = Viewer {
-        permissions,
-        audience,
+    let key = (permissions.id(), audience);
+    let shared_round = round.clone();
+    let work = move || {
+        let viewer = Viewer {
+            permissions: &permissions,
+            audience,
+        };
+        build(&shared_round, viewer)
     };
-    let list = ActivityList {
-        reports: visible_reports(&outcomes.reports, viewer),
-        is_complete: outcomes.not_fetched.is_none() && !outcomes.is_incomplete,
-    };
-    Ok(serde_json::to_vec(&list).unwrap_or_default().into())
+    cache(&round).cached_or_built(key, work).await
 }
 
 /// Returns the facts about the cluster's health that were last gathered, if they are still fresh.
@@ -144,7 +158,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
             basis,
             facts,
             history,
-            answers: Mutex::default(),
+            diagnoses: Answers::default(),
+            activities: Answers::default(),
         };
         (round, checks, board)
     };

@@ -7,17 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tribune_diagnosis::facts::{Facts, Probe, RemoteConflicts};
 use tribune_diagnosis::report::Diagnosis;
-use tribune_diagnosis::{Audience, Handover, History};
+use tribune_diagnosis::{Handover, History};
 use tribune_outcomes::Board;
-use tribune_sorted::SortedMap;
 use tribune_state::Index;
-use tribune_state::acl::PermissionsId;
 use tribune_state::catalog::CheckRow;
+
+use super::answers::Answers;
 
 /// Returns the date on which a certificate of this agent expires, if that date is near.
 type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -86,11 +85,10 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// The JSON reports on the cluster's problems that have already been built for callers. Each
-    /// report shows only what its caller may see, so the cache key has two parts. One is the
-    /// caller's ACL permissions. The other, `Audience`, describes the agent whose HTTP API the
-    /// caller used, because that agent may hide more through its `block_endpoints` setting.
-    pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
+    /// The reports on the cluster's problems that have already been built for callers.
+    pub diagnoses: Answers,
+    /// The lists of activities that have already been built for callers.
+    pub activities: Answers,
 }
 
 /// The leader, catalog index and similar values at the time when the cluster's problems were
