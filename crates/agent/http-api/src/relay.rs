@@ -9,13 +9,14 @@
 //! Invariant: the event is only a hint. An agent carries out only requests that the leader holds,
 //! for which a server has checked the caller's permission.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::Request;
 use tribune_api::agent::CheckRegistration;
 use tribune_api::duration::GoDuration;
@@ -29,8 +30,8 @@ use tribune_mesh_model::stream::XdsClient;
 use tribune_routes::inquiry::Inquiry;
 use tribune_routes::report::ROUTES_PATH;
 use tribune_state::Caller;
+use uuid::Uuid;
 
-use crate::api::relays::Relays;
 use crate::{Api, HttpError, access, front_doors};
 
 /// The gossip event that tells an agent to fetch the requests that other agents have left for it
@@ -47,6 +48,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// When an agent leaves a request for another node with the leader, it tells that node by a gossip
 /// event. Events can get lost, so it repeats the event at this interval until the answer arrives.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
+/// The most reads that an agent carries out for other agents at a time. A further one stays with
+/// the leader, and is fetched again when its sender repeats the gossip event.
+const SERVED_READS_MAX: usize = 64;
 /// The TTL of the check that drains a service instance. The check is in the warning state, which
 /// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
@@ -66,12 +70,7 @@ pub async fn ask(
     caller: &Caller,
     request: RelayedRequest,
 ) -> Result<RelayedAnswer, HttpError> {
-    let Relays { reads, writes, .. } = &*api.relays;
-    let permits = if request.work.is_write() {
-        writes
-    } else {
-        reads
-    };
+    let permits = api.relays.permits(&request.work);
     let node = &request.node;
     let _permit = timeout(ANSWER_TIME_MAX, permits.acquire())
         .await
@@ -121,36 +120,64 @@ async fn signal(api: &Api, relay: Relay, caller: Caller) -> Result<SignalOutcome
 /// mode. Never returns.
 pub async fn serve(current: impl Fn() -> Arc<Api>) {
     let relays = current().relays.clone();
+    let mut reads = ServedReads::default();
     loop {
         relays.has_request.notified().await;
-        if let Err(error) = answer_all(&current()).await {
-            tracing::warn!(
-                %error,
-                "cannot serve requests from other agents for this node, such as maintenance. This \
-                 agent needs a server, and a token with node:write"
-            );
-        }
+        warn_if_failed(answer_all(&current(), &mut reads).await);
+    }
+}
+
+fn warn_if_failed(served: Result<(), ClusterError>) {
+    if let Err(error) = served {
+        tracing::warn!(
+            %error,
+            "cannot serve requests from other agents for this node, such as maintenance. This \
+             agent needs a server, and a token with node:write"
+        );
     }
 }
 
 /// Carries out the requests that other agents have sent to this node, such as "start maintenance".
 /// Agents have no port for calling each other, so this fetches the requests from the leader, and
-/// leaves each answer there for the sender to collect.
-async fn answer_all(api: &Api) -> Result<(), ClusterError> {
+/// leaves each answer there for the sender to collect. It does not wait for the reads among them.
+async fn answer_all(api: &Arc<Api>, reads: &mut ServedReads) -> Result<(), ClusterError> {
+    reads.forget_finished();
     let token = api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
     let SignalOutcome::Fetched(requests) = signal(api, fetch, token).await? else {
         return Ok(());
     };
-    // Changes must keep their order. A read may wait for a `tribune lb`, so reads run side by side.
-    let (writes, reads): (Vec<_>, Vec<_>) = requests
-        .into_iter()
-        .partition(|request| request.work.is_write());
-    for request in writes {
-        answer_one(api, request).await?;
+    for request in requests {
+        if request.work.is_write() {
+            // Changes must keep their order.
+            answer_one(api, request).await?;
+        } else {
+            reads.start(api, request);
+        }
     }
-    try_join_all(reads.into_iter().map(|request| answer_one(api, request))).await?;
     Ok(())
+}
+
+/// The reads that this agent is carrying out for other agents, by the ids of their requests. Each
+/// has its own task, because a read may wait seconds for a `tribune lb` or a probe.
+#[derive(Default)]
+struct ServedReads(HashMap<Uuid, AbortOnDropHandle<()>>);
+
+impl ServedReads {
+    /// Starts a read, unless it is running: the leader hands it out until it has the answer.
+    fn start(&mut self, api: &Arc<Api>, request: RelayedRequest) {
+        let id = request.id;
+        if self.0.len() >= SERVED_READS_MAX || self.0.contains_key(&id) {
+            return;
+        }
+        let api = api.clone();
+        let task = tokio::spawn(async move { warn_if_failed(answer_one(&api, request).await) });
+        self.0.insert(id, AbortOnDropHandle::new(task));
+    }
+
+    fn forget_finished(&mut self) {
+        self.0.retain(|_, task| !task.is_finished());
+    }
 }
 
 async fn answer_one(api: &Api, request: RelayedRequest) -> Result<(), ClusterError> {

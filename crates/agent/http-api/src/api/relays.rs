@@ -2,11 +2,16 @@
 //! notification for incoming ones.
 
 use tokio::sync::{Notify, Semaphore};
+use tribune_cluster::relay::NodeWork;
 
 /// An agent can relay a `/v1/node/` request to the agent of another node. This is the maximum
 /// number of relayed reads in progress, and also of relayed writes. It is low because each request
 /// is announced by a gossip event, which reaches all agents.
 const RUNNING_MAX: usize = 4;
+/// The maximum number of relayed inquiries to front doors in progress. One request makes an inquiry
+/// for each node, and each may take seconds, so they do not share the limit of other reads. This is
+/// half as many reads as the leader holds.
+const INQUIRIES_RUNNING_MAX: usize = 16;
 
 #[derive(Debug)]
 pub struct Relays {
@@ -14,18 +19,29 @@ pub struct Relays {
     /// maintenance on this node. The leader stores these requests, and a gossip event tells this
     /// agent to fetch them.
     pub has_request: Notify,
-    pub reads: Semaphore,
-    pub writes: Semaphore,
+    reads: Semaphore,
+    writes: Semaphore,
+    inquiries: Semaphore,
+}
+
+impl Relays {
+    /// Returns the permits that limit the outgoing requests for this kind of work.
+    pub(crate) fn permits(&self, work: &NodeWork) -> &Semaphore {
+        match work {
+            NodeWork::FrontDoors(_) => &self.inquiries,
+            _ if work.is_write() => &self.writes,
+            _ => &self.reads,
+        }
+    }
 }
 
 impl Default for Relays {
     fn default() -> Relays {
-        let reads = Semaphore::new(RUNNING_MAX);
-        let writes = Semaphore::new(RUNNING_MAX);
         Relays {
             has_request: Notify::new(),
-            reads,
-            writes,
+            reads: Semaphore::new(RUNNING_MAX),
+            writes: Semaphore::new(RUNNING_MAX),
+            inquiries: Semaphore::new(INQUIRIES_RUNNING_MAX),
         }
     }
 }

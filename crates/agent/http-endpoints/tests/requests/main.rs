@@ -22,6 +22,7 @@ mod outcomes;
 mod problems;
 mod reads;
 mod reference;
+mod relay;
 mod routes;
 mod scripted;
 mod sessions;

@@ -85,13 +85,20 @@ impl Agent {
     }
 
     pub async fn serving(routes: &'static [Route], parts: AgentParts) -> Agent {
+        Agent::in_cluster(routes, parts, Arc::new(MemoryCluster::new())).await
+    }
+
+    pub async fn in_cluster(
+        routes: &'static [Route],
+        parts: AgentParts,
+        cluster: Arc<dyn Cluster>,
+    ) -> Agent {
         let node = NodeRow {
             node: "node1".into(),
             address: "127.0.0.1".into(),
             datacenter: "dc1".into(),
             ..NodeRow::default()
         };
-        let cluster = Arc::new(MemoryCluster::new());
         let shutdown = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let settings = Settings::for_node(node, [7; 32]);

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use tribune_cluster::relay::RelayedRequest;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{
@@ -19,6 +20,10 @@ pub struct ScriptedCluster {
     pub on_call: CallScript,
     /// The outcome of every signal to the leader.
     pub on_signal: SignalOutcome,
+    /// The signals so far.
+    pub signals: Mutex<Vec<Signal>>,
+    /// The requests that the leader holds for this agent. If there are none, `on_signal` applies.
+    pub relayed: Mutex<Vec<RelayedRequest>>,
     /// How long ago the server last heard from the leader.
     pub last_contact_ms: u64,
     /// The commands so far, including those that the state has refused.
@@ -31,6 +36,8 @@ impl Default for ScriptedCluster {
             inner: MemoryCluster::new(),
             on_call: Box::new(|_| Err(ClusterError::UnknownRequest)),
             on_signal: SignalOutcome::Done,
+            signals: Mutex::default(),
+            relayed: Mutex::default(),
             last_contact_ms: 0,
             proposed: Mutex::default(),
         }
@@ -59,8 +66,19 @@ impl Cluster for ScriptedCluster {
         self.inner.memory(caller)
     }
 
-    fn signal(&self, _: Signal, _: Caller) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
-        Box::pin(async move { Ok(self.on_signal.clone()) })
+    fn signal(
+        &self,
+        signal: Signal,
+        _: Caller,
+    ) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+        let relayed = self.relayed.lock().unwrap().clone();
+        let outcome = if relayed.is_empty() {
+            self.on_signal.clone()
+        } else {
+            SignalOutcome::Fetched(relayed)
+        };
+        self.signals.lock().unwrap().push(signal);
+        Box::pin(async move { Ok(outcome) })
     }
 
     fn permissions(
