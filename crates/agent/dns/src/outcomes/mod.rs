@@ -19,7 +19,7 @@ use tribune_reporting::{
     Activity, Cause, Failure, Outcomes, Part, ServiceTrackers, TokenUse, Tracker,
 };
 use tribune_sorted::SortedMap;
-use tribune_state::acl::{Access, Denial, Resource};
+use tribune_state::acl::{Access, Denial, Resource, Rule};
 use tribune_state::{Caller, Permissions};
 
 use crate::question::Lookup;
@@ -70,6 +70,7 @@ pub enum Instances {
 
 /// A lookup that has found no instance, perhaps because its token may not read them.
 pub struct EmptyAnswer {
+    /// The result of `shown_name`.
     name: String,
     selection: Selection,
     caller: Caller,
@@ -124,7 +125,7 @@ impl LookupOutcomes {
         }
 
         let empty = EmptyAnswer {
-            name: request.name.to_string(),
+            name: shown_name(request, lookup),
             selection,
             caller: source.caller.clone(),
         };
@@ -138,7 +139,7 @@ impl LookupOutcomes {
     pub fn count_failure(&self, request: &Request, lookup: &Lookup, failure: &Failure) {
         let Failure { cause, error } = failure;
         let count = |tracker: &Tracker| {
-            let name = &request.name;
+            let name = shown_name(request, lookup);
             tracker.failed(
                 cause.clone(),
                 &format_args!("cannot look up {name}: {error}"),
@@ -244,7 +245,17 @@ impl LookupOutcomes {
             ) => self.cause_of_silence(scope, error),
             FetchError::Cluster(_) => Cause::Unknown,
         };
-        Failure::new(cause, error)
+        match error {
+            // The whole denial names the token, and what it may not read.
+            FetchError::Cluster(ClusterError::Denied(Denial::Missing(missing))) => {
+                let Rule {
+                    resource, access, ..
+                } = &missing.need;
+                let text = format!("the lookup needs the permission '{resource}:{access}'");
+                Failure::new(cause, &text)
+            }
+            _ => Failure::new(cause, error),
+        }
     }
 
     fn cause_of_silence(&self, scope: &Scope, error: &FetchError) -> Cause {
@@ -273,6 +284,25 @@ impl LookupOutcomes {
 /// Returns the activity that counts this agent's lookups in another datacenter.
 pub fn lookups_in(datacenter: &str) -> Activity {
     Activity::of(Part::Dns).named(&format!("datacenter {datacenter}"))
+}
+
+/// Describes the name in a question, for the error of a failed lookup.
+///
+/// The name itself is shown only if it selects a whole local service, because only those who may
+/// read that service see its failures. Any other name may be hidden from the reader, or may contain
+/// the id of a prepared query, with which anybody can use the query's stored token.
+fn shown_name(request: &Request, lookup: &Lookup) -> String {
+    let kind = match lookup {
+        Lookup::Service { tag: None, .. } | Lookup::Ingress(_) => return request.name.to_string(),
+        Lookup::Service { service, .. } => return format!("a tag of the service {service}"),
+        Lookup::Prepared(_) => "a prepared query",
+        Lookup::Node(_) => "a node",
+        Lookup::Virtual(_) => "a virtual address",
+        Lookup::Address(_) | Lookup::Reverse(_) => "an address",
+        Lookup::Elsewhere(..) => "a name in another datacenter",
+        Lookup::Unknown => "a name",
+    };
+    kind.to_owned()
 }
 
 /// Why data for a lookup could not be fetched.

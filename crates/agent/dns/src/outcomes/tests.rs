@@ -5,9 +5,11 @@ use std::net::Ipv4Addr;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_metrics::Registry;
 use tribune_state::Store;
+use tribune_state::acl::MissingPermission;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 
 use super::*;
+use crate::question::local_name;
 use crate::record_sets::RecordSets;
 use crate::responder::{Responder, UnansweredRequest};
 use crate::source::Shuffler;
@@ -35,8 +37,8 @@ fn cluster() -> MemoryCluster {
     MemoryCluster::of(store)
 }
 
-/// Describes each activity after `questions`, as `SERVICE FAILURES/ATTEMPTS CAUSE`.
-async fn counted(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Vec<String> {
+/// Returns what a responder has recorded after `questions`.
+async fn recorded(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Outcomes {
     let outcomes = Outcomes::default();
     let settings = tokio::sync::watch::channel(config(hcl)).1;
     let (responder, mut empty_answers) = Responder::new(
@@ -69,6 +71,18 @@ async fn counted(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Vec<S
         .await;
 
     outcomes.sample();
+    outcomes
+}
+
+fn last_error(outcomes: &Outcomes) -> String {
+    let activities = outcomes.activities();
+    let last = activities.into_iter().find_map(|row| row.last_failure);
+    last.unwrap().failure.error
+}
+
+/// Describes each activity after `questions`, as `SERVICE FAILURES/ATTEMPTS CAUSE`.
+async fn counted(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Vec<String> {
+    let outcomes = recorded(cluster, hcl, questions).await;
     let mut rows = Vec::new();
     for row in outcomes.activities() {
         let cause = row.last_failure.map(|last| last.failure.cause);
@@ -160,5 +174,52 @@ async fn a_silent_recursor_is_a_failure_of_forwarding() {
     assert_eq!(
         counted(cluster(), &hcl, &["example.com. A"]).await,
         expected
+    );
+}
+
+#[test]
+fn a_failure_shows_the_name_only_if_it_selects_a_whole_service() {
+    let id = "8f246b77-f3e1-ff88-5b48-8ec93abf3e05";
+    for (name, shown) in [
+        ("web.service.consul".to_owned(), "web.service.consul"),
+        ("node1.node.consul".to_owned(), "a node"),
+        (format!("{id}.query.consul"), "a prepared query"),
+        (format!("_{id}._tcp.query.consul"), "a prepared query"),
+        (
+            format!("{id}.web.service.consul"),
+            "a tag of the service web",
+        ),
+    ] {
+        let (bytes, _) = request(&format!("{name}. A"));
+        let Ok(question) = crate::request::parse(&bytes) else {
+            panic!("{name} is not a valid name");
+        };
+        let local = local_name(&question.name, &config("")).unwrap();
+        let outcomes = Outcomes::default();
+        let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+        lookups.count_failure(&question, &local.lookup, &Failure::default());
+        outcomes.sample();
+
+        let error = last_error(&outcomes);
+        let start = format!("cannot look up {shown}");
+        assert!(error.starts_with(&start) && !error.contains(id), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_denial_is_recorded_without_its_token_and_name() {
+    let mut cluster = cluster();
+    cluster.has_memory = false;
+    cluster.refusal = |_| {
+        let missing = MissingPermission {
+            accessor: "a1".to_owned(),
+            need: Resource::Node.read("node1").rule(),
+            reason: String::new(),
+        };
+        Some(ClusterError::Denied(Denial::Missing(Box::new(missing))))
+    };
+    assert_eq!(
+        last_error(&recorded(cluster, "", &["node1.node.consul. A"]).await),
+        "cannot look up a node: the lookup needs the permission 'node:read'"
     );
 }
