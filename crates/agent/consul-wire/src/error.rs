@@ -102,9 +102,9 @@ impl From<HttpError> for RpcError {
             None if error.status == StatusCode::TOO_MANY_REQUESTS => {
                 RpcError::Busy(error.text.into())
             }
-            None
-            | Some(ErrorCause::MissingToken | ErrorCause::DiskFull)
-            | Some(ErrorCause::InvalidRequest) => RpcError::failed(error.text),
+            None | Some(ErrorCause::MissingToken | ErrorCause::DiskFull) => {
+                RpcError::failed(error.text)
+            }
         }
     }
 }

@@ -18,7 +18,8 @@ use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::{ErrorCause, Reply};
 use tribune_mesh_control::ControlError;
 use tribune_outcomes::{Cause, Failure, TokenUse};
-use tribune_state::acl::Denial;
+use tribune_state::Refusal;
+use tribune_state::acl::{ANONYMOUS_ID, Denial, Rule};
 use tribune_state::filter::FilterError;
 
 use crate::meta::Meta;
@@ -34,6 +35,10 @@ pub struct HttpError {
     pub hangs_up: bool,
     /// True if the cluster has no leader. The dispatcher later appends the reason to the message.
     pub lacks_leader: bool,
+    /// True if the agent or the cluster is at fault. The status does not show that, because Consul
+    /// also answers many mistakes of a client with 500. `tribune status` shows the text of such an
+    /// error to every operator, so the text must not name a key or a token.
+    pub is_fault: bool,
     /// Distinguishes errors that have the same status.
     pub cause: Option<ErrorCause>,
     /// Set if the server is too old to know the query, or if the result is too large to send. The
@@ -64,6 +69,7 @@ impl HttpError {
             has_meta: false,
             hangs_up: false,
             lacks_leader: false,
+            is_fault: false,
             cause: None,
             unsupported: None,
             denial: None,
@@ -75,9 +81,50 @@ impl HttpError {
         HttpError::new(StatusCode::BAD_REQUEST, text)
     }
 
-    /// Status 500. Consul sends it for most errors from its servers, and clients rely on that.
-    pub fn internal(text: impl Into<Cow<'static, str>>) -> Self {
+    /// Status 500, for a request that cannot succeed as it is. Consul answers many of these with
+    /// that status, and clients rely on it. `tribune status` does not count them as failures.
+    pub fn rejected(text: impl Into<Cow<'static, str>>) -> Self {
         HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    }
+
+    /// Status 500, for a fault of the agent or the cluster, which `tribune status` counts. If a
+    /// client can cause the error by what it sends, use [`HttpError::rejected`] instead.
+    pub fn internal(text: impl Into<Cow<'static, str>>) -> Self {
+        HttpError::fault(StatusCode::INTERNAL_SERVER_ERROR, text)
+    }
+
+    fn fault(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
+        HttpError {
+            is_fault: true,
+            ..HttpError::new(status, text)
+        }
+    }
+
+    /// Status 500 with the message `text`, for a write that the servers have refused.
+    pub fn of_refusal(refusal: &Refusal, text: String) -> Self {
+        match refusal {
+            Refusal::Level { .. }
+            | Refusal::UnknownLevel(_)
+            | Refusal::ResultUnknown
+            | Refusal::NotOwner(_) => HttpError::internal(text),
+            Refusal::InvalidSession(_)
+            | Refusal::MissingSession
+            | Refusal::MissingNode
+            | Refusal::MissingService
+            | Refusal::UnknownService { .. }
+            | Refusal::OtherNode { .. }
+            | Refusal::MissingCheckId(_)
+            | Refusal::MissingCheck(_)
+            | Refusal::CheckNotPassing(..)
+            | Refusal::SessionExists(_)
+            | Refusal::NodeConflict(_)
+            | Refusal::TooFewServers { .. }
+            | Refusal::Restore(_)
+            | Refusal::Acl(_)
+            | Refusal::Bootstrapped(_)
+            | Refusal::Invalid(_)
+            | Refusal::Conflict(_) => HttpError::rejected(text),
+        }
     }
 
     /// Status 429: the same request may succeed later.
@@ -139,31 +186,52 @@ impl HttpError {
             (Some(Denial::Missing(_) | Denial::ServersOnly), _) => {
                 Cause::PermissionDenied { token }
             }
-            (_, Some(ErrorCause::MissingToken | ErrorCause::InvalidRequest)) => return None,
+            (_, Some(ErrorCause::MissingToken)) => return None,
             (_, Some(ErrorCause::NoLeader | ErrorCause::LeadershipLost)) => Cause::NoLeader,
             (_, Some(ErrorCause::DiskFull)) => Cause::DiskFull,
             (_, Some(ErrorCause::Standby | ErrorCause::Stopping) | None) => {
-                cause_of_status(self.status)?
+                self.cause_of_status()?
             }
         };
-        // Some routes shorten a denial for the client, but the operator needs all of it.
-        let error = match &self.denial {
-            Some(denial) => denial.to_string(),
-            None => self.text.to_string(),
-        };
+        let error = self.text_for_operators();
         Some(Box::new(Failure { cause, error }))
     }
-}
 
-/// Returns the cause that the status of an error proves, or `None` if the client is at fault.
-fn cause_of_status(status: StatusCode) -> Option<Cause> {
-    match status {
-        StatusCode::TOO_MANY_REQUESTS => Some(Cause::Overloaded),
-        StatusCode::GATEWAY_TIMEOUT => Some(Cause::TimedOut),
-        // Programs ask for a feature in order to find out whether it exists.
-        StatusCode::NOT_IMPLEMENTED => None,
-        StatusCode::FORBIDDEN => Some(Cause::Unknown),
-        _ => status.is_server_error().then_some(Cause::Unknown),
+    /// Returns the cause that the status proves, or `None` if the client is at fault.
+    fn cause_of_status(&self) -> Option<Cause> {
+        match self.status {
+            StatusCode::TOO_MANY_REQUESTS => Some(Cause::Overloaded),
+            StatusCode::GATEWAY_TIMEOUT => Some(Cause::TimedOut),
+            // Programs ask for a feature in order to find out whether it exists.
+            StatusCode::NOT_IMPLEMENTED => None,
+            StatusCode::FORBIDDEN => Some(Cause::Unknown),
+            StatusCode::INTERNAL_SERVER_ERROR => self.is_fault.then_some(Cause::Unknown),
+            status => status.is_server_error().then_some(Cause::Unknown),
+        }
+    }
+
+    /// Returns as much of the message as a token with only `operator:read` may know.
+    fn text_for_operators(&self) -> String {
+        match (&self.denial, &self.text) {
+            (Some(Denial::Missing(missing)), _) => {
+                let Rule {
+                    resource, access, ..
+                } = &missing.need;
+                let permission = format!("the request needs the permission '{resource}:{access}'");
+                if missing.accessor == ANONYMOUS_ID {
+                    format!("{permission}, and has no token")
+                } else {
+                    permission
+                }
+            }
+            (Some(denial), _) => denial.to_string(),
+            // A constant cannot quote the request.
+            (None, Cow::Borrowed(text)) => (*text).to_owned(),
+            (None, Cow::Owned(text)) if self.is_fault => text.clone(),
+            (None, Cow::Owned(_)) => {
+                "the message is left out, because it may quote the request".to_owned()
+            }
+        }
     }
 }
 
@@ -196,8 +264,14 @@ impl From<PolicyError> for HttpError {
     fn from(error: PolicyError) -> Self {
         HttpError {
             hint: error.hint().map(Into::into),
-            ..HttpError::internal(error.to_string()).because(ErrorCause::InvalidRequest)
+            ..HttpError::rejected(error.to_string())
         }
+    }
+}
+
+impl From<Refusal> for HttpError {
+    fn from(refusal: Refusal) -> Self {
+        HttpError::of_refusal(&refusal, refusal.to_string())
     }
 }
 
@@ -207,7 +281,8 @@ impl From<RequestError> for HttpError {
         match error {
             RequestError::Invalid(_) => HttpError::bad(text),
             RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
-            RequestError::Refused(_) | RequestError::NotSaved(_) => HttpError::internal(text),
+            RequestError::Refused(_) => HttpError::rejected(text),
+            RequestError::NotSaved(_) => HttpError::internal(text),
             RequestError::Denied(denial) => denial.into(),
             RequestError::Stopping => ClusterError::Stopping.into(),
         }
@@ -220,8 +295,7 @@ impl From<FilterError> for HttpError {
         match error {
             FilterError::Limit { .. } | FilterError::TooCostly => HttpError::bad(error.to_string()),
             FilterError::Invalid(..) | FilterError::Regex { .. } => {
-                HttpError::internal(messages::filter_refused(&error))
-                    .because(ErrorCause::InvalidRequest)
+                HttpError::rejected(messages::filter_refused(&error))
             }
         }
     }
@@ -240,7 +314,7 @@ impl From<ClusterError> for HttpError {
                 HttpError::internal(error.to_string()).because(ErrorCause::Standby)
             }
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
-                HttpError::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+                HttpError::fault(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
             ClusterError::Denied(denial) => denial.into(),
             ClusterError::TooLarge { .. } => {
@@ -251,18 +325,18 @@ impl From<ClusterError> for HttpError {
                 ..HttpError::bad(error.to_string())
             },
             ClusterError::Stopping => {
-                let stopping = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
+                let stopping = HttpError::fault(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
                 stopping.because(ErrorCause::Stopping)
             }
             ClusterError::DiskFull => {
-                HttpError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
+                HttpError::fault(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
                     .because(ErrorCause::DiskFull)
             }
             ClusterError::DiskSpent | ClusterError::Unsaved => {
-                HttpError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
+                HttpError::fault(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
             }
             // Consul sends 500 for these errors, and clients recognise them by their message.
-            ClusterError::NoPathToDatacenter => HttpError::internal(error.to_string()),
+            ClusterError::NoPathToDatacenter => HttpError::rejected(error.to_string()),
             ClusterError::UnknownRequest => HttpError {
                 unsupported: Some(Unsupported::Request),
                 ..HttpError::internal(error.to_string())
@@ -273,19 +347,18 @@ impl From<ClusterError> for HttpError {
 
 impl From<ControlError> for HttpError {
     fn from(error: ControlError) -> Self {
-        let status = match error {
-            ControlError::Cluster(error) => return error.into(),
-            ControlError::UnknownProxy(_) => StatusCode::NOT_FOUND,
-            ControlError::NotAProxy(_) | ControlError::OverLimit(_) => StatusCode::BAD_REQUEST,
+        let text = error.to_string();
+        match error {
+            ControlError::Cluster(error) => error.into(),
+            ControlError::UnknownProxy(_) => HttpError::new(StatusCode::NOT_FOUND, text),
+            ControlError::NotAProxy(_) | ControlError::OverLimit(_) => HttpError::bad(text),
             ControlError::SigningLimit | ControlError::OverBudget(_) => {
-                StatusCode::TOO_MANY_REQUESTS
+                HttpError::fault(StatusCode::TOO_MANY_REQUESTS, text)
             }
-            ControlError::Disabled => {
-                return HttpError::internal(error.to_string()).because(ErrorCause::InvalidRequest);
-            }
-            ControlError::OldServers | ControlError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        HttpError::new(status, error.to_string())
+            // `Failed` is how a server rejects an invalid entry, intention or CA setting.
+            ControlError::Disabled | ControlError::Failed(_) => HttpError::rejected(text),
+            ControlError::OldServers => HttpError::internal(text),
+        }
     }
 }
 
@@ -383,6 +456,8 @@ pub fn unknown_path(path: &[u8]) -> Reply {
 
 #[cfg(test)]
 mod tests {
+    use tribune_state::acl::{MissingPermission, Resource};
+
     use super::*;
 
     #[test]
@@ -402,6 +477,62 @@ mod tests {
             (lost.status.as_u16(), &*lost.body),
             (500, b"No cluster leader".as_slice())
         );
+    }
+
+    #[test]
+    fn only_faults_of_the_agent_or_the_cluster_are_failures() {
+        let faults: [HttpError; 10] = [
+            ClusterError::NoLeader.into(),
+            ClusterError::Overloaded.into(),
+            ClusterError::DiskFull.into(),
+            ClusterError::Unsaved.into(),
+            ClusterError::Standby.into(),
+            ClusterError::UnknownRequest.into(),
+            ControlError::SigningLimit.into(),
+            Refusal::ResultUnknown.into(),
+            RequestError::NotSaved("the disk is read-only".to_owned()).into(),
+            std::io::Error::other("too many open files").into(),
+        ];
+        for fault in faults {
+            assert_eq!(fault.failure().unwrap().error, fault.text);
+        }
+
+        let mistakes: [HttpError; 5] = [
+            HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "not marked"),
+            ClusterError::NoPathToDatacenter.into(),
+            ControlError::Failed("the entry is invalid".to_owned()).into(),
+            Refusal::MissingSession.into(),
+            RequestError::Refused("scripts are disabled".to_owned()).into(),
+        ];
+        for mistake in mistakes {
+            assert_eq!(mistake.status, StatusCode::INTERNAL_SERVER_ERROR);
+            assert_eq!(mistake.failure(), None, "{mistake}");
+        }
+    }
+
+    #[test]
+    fn a_failure_names_neither_a_key_nor_a_token() {
+        let denied = |accessor: &str| {
+            HttpError::from(Denial::Missing(Box::new(MissingPermission {
+                accessor: accessor.to_owned(),
+                need: Resource::Key.write("payroll").rule(),
+                reason: String::new(),
+            })))
+        };
+        let quoting = HttpError::new(StatusCode::FORBIDDEN, "cannot read payroll".to_owned());
+        for (error, expected) in [
+            (denied("a1"), "the request needs the permission 'key:write'"),
+            (
+                denied(ANONYMOUS_ID),
+                "the request needs the permission 'key:write', and has no token",
+            ),
+            (
+                quoting,
+                "the message is left out, because it may quote the request",
+            ),
+        ] {
+            assert_eq!(error.failure().unwrap().error, expected);
+        }
     }
 
     #[test]

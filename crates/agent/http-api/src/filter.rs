@@ -70,7 +70,7 @@ pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {
     match Filter::new(text, &CHECK) {
         Ok(filter) => Ok(Some(filter)),
         Err(error @ FilterError::Limit { .. }) => Err(error.into()),
-        Err(error) => Err(HttpError::internal(error.to_string())),
+        Err(error) => Err(HttpError::rejected(error.to_string())),
     }
 }
 

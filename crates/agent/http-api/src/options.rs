@@ -150,7 +150,7 @@ pub fn other_datacenter(name: &str, config: &RuntimeConfig) -> Option<String> {
 pub fn own_datacenter(params: &Params, config: &RuntimeConfig) -> Result<(), HttpError> {
     match datacenter(params, config) {
         None => Ok(()),
-        Some(_) => Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER)),
+        Some(_) => Err(HttpError::rejected(messages::NO_PATH_TO_DATACENTER)),
     }
 }
 

@@ -259,7 +259,7 @@ async fn apply_in_catalog(
         .propose(Command::Catalog(command), write)
         .await?
     {
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         _ => Ok(Reply::done()),
     }
 }

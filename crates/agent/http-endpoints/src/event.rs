@@ -293,7 +293,7 @@ struct Filters {
 
 fn compile_filters(event: &UserEvent) -> Result<Filters, HttpError> {
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
-        return Err(HttpError::internal(messages::TAG_WITHOUT_SERVICE));
+        return Err(HttpError::rejected(messages::TAG_WITHOUT_SERVICE));
     }
     Ok(Filters {
         node: compile_filter("node", &event.node_filter)?,
@@ -350,7 +350,7 @@ fn compile_filter(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> 
     }
     Pattern::new(text).map(Some).map_err(|error| match error {
         FilterError::Regex { why, .. } => {
-            HttpError::internal(format!("Invalid {kind} filter: {why}"))
+            HttpError::rejected(format!("Invalid {kind} filter: {why}"))
         }
         other => other.into(),
     })

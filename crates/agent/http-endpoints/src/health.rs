@@ -52,7 +52,7 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     let wanted = wanted_instances(call, connect)?;
     let has_sameness_group = !call.params.get("sg").is_empty();
     if has_sameness_group {
-        return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
+        return Err(HttpError::rejected(messages::SAMENESS_GROUPS_ENTERPRISE));
     }
     // On this endpoint, Consul reports an invalid filter without the query metadata headers, such
     // as `X-Consul-Index`. Omit them too.

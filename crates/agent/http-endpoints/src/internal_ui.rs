@@ -272,7 +272,7 @@ fn count_statuses<'a>(statuses: impl IntoIterator<Item = &'a CheckStatus>) -> wi
 /// Lists the services that a cluster peer exports. The list is empty, as peering is not supported.
 pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.get("peer").is_empty() {
-        return Err(HttpError::internal(messages::MUST_PROVIDE_PEER).with_meta());
+        return Err(HttpError::rejected(messages::MUST_PROVIDE_PEER).with_meta());
     }
     let read = Read::begin(&api, &call, query::nothing(), INSTANCES)?.without_mode();
     read.list(LIST_SLOT, Piece::Service).await

@@ -168,8 +168,8 @@ async fn commit(
             let reply = build_reply(&outcome, meta, layout);
             Ok(with_txn_reason(api, &caller, &ops_for_denial, &outcome, reply).await)
         }
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
-        other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
+        Outcome::Refused(refusal) => Err(refusal.into()),
+        _ => Err(HttpError::internal("unexpected outcome")),
     }
 }
 

@@ -96,8 +96,6 @@ pub enum ErrorCause {
     /// A token that the request refers to, other than the caller's own, does not exist.
     MissingToken,
     DiskFull,
-    /// The request can never succeed as it is, although its status is 500, as in Consul.
-    InvalidRequest,
 }
 
 /// Says where to cache the compressed body of a response.

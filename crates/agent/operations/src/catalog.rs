@@ -50,7 +50,7 @@ pub async fn checked_registration(
         Ok(()) => meta_error.to_string(),
         Err(refusal) => refusal.to_string(),
     };
-    Err(HttpError::internal(message))
+    Err(HttpError::rejected(message))
 }
 
 /// Converts a registration to a command, without validating the service's `Meta` field. Request
@@ -76,7 +76,7 @@ pub fn agent_registration(
 ) -> Result<Register, HttpError> {
     if let Some(service) = &body.service {
         validation::check_agent_service_meta(&body.node, service)
-            .map_err(|error| HttpError::internal(error.to_string()))?;
+            .map_err(|error| HttpError::rejected(error.to_string()))?;
     }
     convert_registration(body, datacenter, validation::check_name_and_address)
 }
@@ -88,9 +88,9 @@ fn convert_registration(
     check_service: fn(&NodeService) -> Result<(), RegistrationError>,
 ) -> Result<Register, HttpError> {
     validation::check_node(&body.node, &body.id)
-        .map_err(|error| HttpError::internal(error.to_string()))?;
+        .map_err(|error| HttpError::rejected(error.to_string()))?;
     if body.address.is_empty() && !body.skip_node_update {
-        return Err(HttpError::internal(messages::MUST_PROVIDE_ADDRESS));
+        return Err(HttpError::rejected(messages::MUST_PROVIDE_ADDRESS));
     }
 
     // As in Consul, the `Check` field comes after the `Checks` list.
@@ -108,7 +108,7 @@ fn convert_registration(
         .collect();
     peer_names.push(&body.peer_name);
     if let Some(service) = &body.service {
-        check_service(service).map_err(|error| HttpError::internal(error.to_string()))?;
+        check_service(service).map_err(|error| HttpError::rejected(error.to_string()))?;
         peer_names.insert(0, &service.peer_name);
     }
     let tags = body
@@ -158,7 +158,7 @@ fn convert_registration(
 /// If the node's name is missing, or if the request specifies a partition or a peer.
 pub fn deregistration(request: CatalogDeregistration) -> Result<Deregister, HttpError> {
     if request.node.is_empty() {
-        return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
+        return Err(HttpError::rejected(messages::MUST_PROVIDE_NODE));
     }
     validation::check_tenancy(NO_NAMESPACE, &request.partition, &request.peer_name)
         .map_err(|error| HttpError::bad(error.to_string()))?;

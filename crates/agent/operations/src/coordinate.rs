@@ -99,7 +99,7 @@ fn validate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     let vec: [f64; DIMENSIONS] = sent
         .vec
         .try_into()
-        .map_err(|_| HttpError::internal(messages::INCOMPATIBLE_COORDINATE))?;
+        .map_err(|_| HttpError::rejected(messages::INCOMPATIBLE_COORDINATE))?;
     let coordinate = Coordinate {
         vec,
         error: sent.error,
@@ -107,7 +107,7 @@ fn validate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
         height: sent.height,
     };
     if !coordinate.is_finite() {
-        return Err(HttpError::internal(messages::INVALID_COORDINATE));
+        return Err(HttpError::rejected(messages::INVALID_COORDINATE));
     }
     Ok(coordinate)
 }

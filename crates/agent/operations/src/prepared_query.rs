@@ -23,7 +23,7 @@ pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// If the query already has an id, or the cluster refuses it.
 pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<String, HttpError> {
     if !query.id.is_empty() {
-        return Err(HttpError::internal(
+        return Err(HttpError::rejected(
             "ID must be empty when creating a new prepared query",
         ));
     }
@@ -51,7 +51,7 @@ pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Resul
         {
             Err(HttpError::bad(message))
         }
-        Ok(Outcome::Refused(refusal)) => Err(HttpError::internal(refusal.to_string())),
+        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.into()),
     }

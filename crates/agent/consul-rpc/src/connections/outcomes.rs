@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tribune_consul_wire::RpcError;
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
-use tribune_state::acl::DenialKind;
+use tribune_state::acl::{Denial, DenialKind};
 
 /// Limits the agents that are tracked. A report has no room for more failures than this anyway.
 const AGENTS_MAX: usize = 100;
@@ -94,5 +94,29 @@ pub(super) fn failure_of_call(method: &str, error: &RpcError) -> Option<Failure>
         RpcError::Standby | RpcError::Stopping => return None,
     };
     let method = method.escape_debug();
-    Some(Failure::new(cause, &format_args!("{method}: {error}")))
+    // Every operator may see the failure, and a denial names a token and a key or a service.
+    let text = match cause {
+        Cause::PermissionDenied { .. } => RpcError::Denied.to_string(),
+        Cause::TokenNotFound { .. } => Denial::UnknownToken.to_string(),
+        _ => error.to_string(),
+    };
+    Some(Failure::new(cause, &format_args!("{method}: {text}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::acl::{MissingPermission, Resource};
+
+    use super::*;
+
+    #[test]
+    fn a_refused_call_names_neither_the_key_nor_the_token() {
+        let denial = Denial::Missing(Box::new(MissingPermission {
+            accessor: "a1".to_owned(),
+            need: Resource::Key.write("payroll").rule(),
+            reason: String::new(),
+        }));
+        let failure = failure_of_call("KVS.Apply", &denial.into()).unwrap();
+        assert_eq!(failure.error, "KVS.Apply: Permission denied");
+    }
 }

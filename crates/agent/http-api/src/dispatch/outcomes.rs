@@ -14,6 +14,7 @@ use hyper::{Method, StatusCode};
 use tribune_http_server::clients::ConnectionLimit;
 use tribune_http_server::{LostConnection, Reply};
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Tracker, cause_of_io};
+use tribune_routes::inquiry::{ANSWER_PATH, REPORT_PATH};
 
 use crate::route::Route;
 use crate::{Call, HttpError};
@@ -26,6 +27,8 @@ pub const INTERACTIVE: HeaderName = HeaderName::from_static("x-tribune-interacti
 const ROUTES_ABOUT_TOKEN: [&str; 2] = ["/v1/acl/token/self", "/v1/internal/acl/authorize"];
 /// Commands ask these routes for optional details, and go on if their token may not read them.
 const OPTIONAL_ROUTES: [&str; 2] = ["/v1/agent/self", "/v1/operator/backup"];
+/// `tribune lb` keeps trying to report through these routes, and works even if it may not.
+const BALANCER_ROUTES: [&str; 2] = [REPORT_PATH, ANSWER_PATH];
 /// The requests to these routes contain secrets, which an error message may quote.
 const ROUTES_WITH_SECRETS: [&str; 3] = ["/v1/acl/", "/v1/agent/token/", "/v1/operator/keyring"];
 
@@ -192,7 +195,9 @@ fn is_refusal(status: StatusCode, cause: &Cause) -> bool {
 /// True if a client that works as intended may get this refusal again and again.
 fn is_expected_refusal(pattern: &str, cause: &Cause) -> bool {
     let is_token_gone = matches!(cause, Cause::TokenNotFound { .. });
-    ROUTES_ABOUT_TOKEN.contains(&pattern) || (OPTIONAL_ROUTES.contains(&pattern) && !is_token_gone)
+    ROUTES_ABOUT_TOKEN.contains(&pattern)
+        || BALANCER_ROUTES.contains(&pattern)
+        || (OPTIONAL_ROUTES.contains(&pattern) && !is_token_gone)
 }
 
 /// Returns the group of a route: the start of its pattern, such as `/v1/kv`. The routes below

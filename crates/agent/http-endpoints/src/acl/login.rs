@@ -71,7 +71,7 @@ async fn run_step(
         LoginOutcome::Denied(message) => {
             return Err(HttpError::new(StatusCode::FORBIDDEN, message));
         }
-        LoginOutcome::Failed(message) => return Err(HttpError::internal(message)),
+        LoginOutcome::Failed(message) => return Err(HttpError::rejected(message)),
     };
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }

@@ -151,7 +151,7 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
             "access control is not ready: the cluster is still starting, or a server runs an \
              older version",
         )),
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         outcome => Ok(outcome),
     }
 }
@@ -217,7 +217,7 @@ fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
         "failed acl {} lookup: the ID is not a UUID of 36 characters",
         kind.noun()
     );
-    Err(HttpError::internal(message))
+    Err(HttpError::rejected(message))
 }
 
 fn not_found(kind: AclKind) -> HttpError {

@@ -112,7 +112,7 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
         .filter(|name| !call.params.get(name).is_empty())
         .collect();
     if given_filters.len() > 1 {
-        return Err(HttpError::internal(
+        return Err(HttpError::rejected(
             "can only filter by one of policy, role, serviceName, or methodName at a time",
         ));
     }

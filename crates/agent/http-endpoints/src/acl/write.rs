@@ -34,7 +34,7 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
 fn prepare_new_row(row: &mut AclRow, kind: AclKind) -> Result<(), HttpError> {
     match &mut row.details {
         Details::Token(token) if !token.method.is_empty() => {
-            return Err(HttpError::internal(
+            return Err(HttpError::rejected(
                 "AuthMethod field is disallowed outside of login",
             ));
         }
@@ -92,7 +92,7 @@ async fn clone_token(api: &Api, call: Call) -> Result<Reply, HttpError> {
     let found = find(api, &call.caller, AclKind::Token, &id).await?;
     let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
     if !row.method().is_empty() {
-        return Err(HttpError::internal(
+        return Err(HttpError::rejected(
             "Cannot clone a token created from an auth method",
         ));
     }
@@ -175,7 +175,7 @@ async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<Acl
             if let Some(limit) = Method::of(&row).map_err(invalid)?.ignored_limit() {
                 let message =
                     format!("Invalid Auth Method: Config.{limit} has no effect with this type");
-                return Err(HttpError::internal(message));
+                return Err(HttpError::rejected(message));
             }
         }
         Details::BindingRule(rule) => {
@@ -188,7 +188,7 @@ async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<Acl
             }
             let Some(method_row) = find(api, caller, AclKind::Method, &rule.method).await? else {
                 let message = format!("cannot find auth method with name {:?}", rule.method);
-                return Err(HttpError::internal(message));
+                return Err(HttpError::rejected(message));
             };
             let method = Method::of(&method_row).map_err(invalid)?;
             check_rule(&method, rule).map_err(invalid)?;
@@ -200,13 +200,13 @@ async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<Acl
 
 /// Consul answers an invalid auth method or binding rule with the status 500.
 fn invalid(error: impl std::error::Error) -> HttpError {
-    HttpError::internal(error.to_string())
+    HttpError::rejected(error.to_string())
 }
 
 /// Carries an immutable field over from the stored row. Fails if the update gives it another value.
 fn keep_immutable(new: &mut String, old: &str, field: &str) -> Result<(), HttpError> {
     if !new.is_empty() && new != old {
-        return Err(HttpError::internal(format!("the {field} is immutable")));
+        return Err(HttpError::rejected(format!("the {field} is immutable")));
     }
     old.clone_into(new);
     Ok(())

@@ -56,7 +56,7 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
         .await
         .map_err(|_| stopping())?;
     let reloaded = result_receiver.await.map_err(|_| stopping())?;
-    let outcome = reloaded.map_err(|error| HttpError::internal(error.to_string()))?;
+    let outcome = reloaded.map_err(|error| HttpError::rejected(error.to_string()))?;
     if outcome.restart_keys.is_empty() {
         return Ok(Reply::done());
     }
@@ -83,7 +83,7 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .long_work
         .run(async move { reach(&name, port).await })
         .await?;
-    let failed = |message: String| HttpError::internal(messages::one_error(&message));
+    let failed = |message: String| HttpError::rejected(messages::one_error(&message));
     let address = reached.map_err(|error| failed(error.to_string()))?;
     let joined = if is_wan {
         api.membership.wan.join(address).await
@@ -153,7 +153,7 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     }
     // When Consul searches the WAN pool, its error message shows an empty name.
     let name_in_error = if is_wan_only { "" } else { name.as_str() };
-    Err(HttpError::internal(messages::no_such_member(name_in_error)))
+    Err(HttpError::rejected(messages::no_such_member(name_in_error)))
 }
 
 /// Returns whether `name` is a server of the cluster other than this agent.
@@ -216,7 +216,7 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
         .propose(command, options::write(call, &api.config)?)
         .await?
     {
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         _ => Ok(()),
     }
 }

@@ -324,7 +324,7 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         "" => {}
         _ if wan => return Err(HttpError::bad(messages::SEGMENT_WITH_WAN)),
         "_all" => {}
-        _ => return Err(HttpError::internal(messages::SEGMENTS_UNSUPPORTED)),
+        _ => return Err(HttpError::rejected(messages::SEGMENTS_UNSUPPORTED)),
     }
     let filter = filter(&call, &MEMBER)?;
 

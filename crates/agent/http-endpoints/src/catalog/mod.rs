@@ -236,7 +236,7 @@ impl ReadSpec {
         // Source: Consul's behaviour, as recorded in transcripts/catalog/basic and random/query7,
         // for the headers of these errors.
         if options.read.datacenter.is_some() {
-            return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
+            return Err(HttpError::rejected(messages::NO_PATH_TO_DATACENTER).with_meta());
         }
         let filter = self.filter.map(|model| filter(call, model)).transpose();
         // As in Consul, a filter error has the headers of a read, such as `X-Consul-Index`, only if

@@ -70,7 +70,7 @@ async fn propose(
     let outcome = api.cluster.propose(Command::Catalog(command), write).await;
     ending_sessions.name_keys(api).await;
     match api.explain(outcome.map_err(HttpError::from)).await? {
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         _ => Ok(Reply::flag(true, layout)),
     }
 }
@@ -109,5 +109,5 @@ async fn in_datacenter(api: Arc<Api>, datacenter: &str) -> Result<Arc<Api>, Http
         return Ok(api);
     };
     let found = api.in_datacenter(&name).await?.map(Arc::new);
-    found.ok_or_else(|| HttpError::internal(messages::NO_PATH_TO_DATACENTER))
+    found.ok_or_else(|| HttpError::rejected(messages::NO_PATH_TO_DATACENTER))
 }

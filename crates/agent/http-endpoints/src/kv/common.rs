@@ -172,7 +172,7 @@ pub(super) fn refused(refusal: Refusal) -> HttpError {
             StatusCode::CONFLICT,
             format!("{}. Nothing was written", name_root(&message)),
         ),
-        refusal => HttpError::internal(refusal.to_string()),
+        refusal => refusal.into(),
     }
 }
 

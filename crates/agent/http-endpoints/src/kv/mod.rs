@@ -224,7 +224,7 @@ impl Put {
         if !api.config.http.disable_kv_key_validation
             && let Some(complaint) = complaint
         {
-            return Err(HttpError::internal(complaint));
+            return Err(HttpError::rejected(complaint));
         }
         let key = Key::from(clean(&call.rest).as_ref());
         if key.is_empty() {
@@ -303,9 +303,10 @@ fn write_reply(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
         Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
         Outcome::Refused(refusal @ Refusal::Conflict(_)) => Err(common::refused(refusal)),
-        Outcome::Refused(refusal) => {
-            Err(HttpError::internal(format!("raft apply failed: {refusal}")))
-        }
+        Outcome::Refused(refusal) => Err(HttpError::of_refusal(
+            &refusal,
+            format!("raft apply failed: {refusal}"),
+        )),
         _ => Ok(Reply::flag(true, layout)),
     }
 }
@@ -317,7 +318,7 @@ fn u64_parameter(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     };
     parse_u64(text)
         .map(Some)
-        .ok_or_else(|| HttpError::internal(messages::not_a_u64(text)))
+        .ok_or_else(|| HttpError::rejected(messages::not_a_u64(text)))
 }
 
 /// Refuses a request with more than one of these parameters. The error lists them.

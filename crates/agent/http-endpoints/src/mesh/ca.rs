@@ -22,9 +22,11 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
 use tribune_mesh_ca::CaSettings;
+use tribune_mesh_control::ControlError;
 use tribune_mesh_control::leaves::{self, CurrentLeaf};
 use tribune_mesh_model::codec::{Field as _, Opaque};
 use tribune_operations::mesh::ca::{CaConfiguration, StoredRoots};
+use tribune_server::mesh::NAME_BYTES_MAX;
 use tribune_state::Secret;
 
 use super::{reply, sent};
@@ -132,7 +134,7 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             return Err(HttpError::not_yet(&format!("the CA provider {name}")));
         }
         name => {
-            return Err(HttpError::internal(format!(
+            return Err(HttpError::rejected(format!(
                 "could not initialize provider: unknown CA provider {name:?}"
             )));
         }
@@ -154,6 +156,16 @@ fn sorted_json(request: CaConfiguration) -> Secret<String> {
     Secret::new(config.to_string())
 }
 
+/// Converts the error of a request for a service's certificate. The client chooses only the name,
+/// so with a valid name, a failure to sign is the fault of the agent or the cluster.
+fn signing_error(service: &str, error: ControlError) -> HttpError {
+    let is_valid_name = (1..=NAME_BYTES_MAX).contains(&service.len());
+    match error {
+        ControlError::Failed(reason) if is_valid_name => HttpError::internal(reason),
+        other => other.into(),
+    }
+}
+
 /// Returns the certificate and the private key of a service. A blocking query waits until the
 /// certificate differs from the one that the client has.
 pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -169,7 +181,9 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             is_new,
             change,
             ..
-        } = leaves::current(&control, &call.caller, &service, no_host_names).await?;
+        } = leaves::current(&control, &call.caller, &service, no_host_names)
+            .await
+            .map_err(|error| signing_error(&service, error))?;
         let is_wait_over = Instant::now() >= deadline || api.lifecycle.ending.is_cancelled();
         let client_has_leaf = wait.is_some_and(|wait| wait.index.0 == leaf.index);
         if is_wait_over || is_new || !client_has_leaf {

@@ -140,7 +140,7 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let Some((kind, name)) = path.split_once('/') else {
         return list(&api, &call, &path).await;
     };
-    check_kind(kind, HttpError::internal)?;
+    check_kind(kind, HttpError::rejected)?;
     let entry_query = EntryQuery::Get {
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -157,10 +157,10 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
     if !kind.is_empty() {
-        check_kind(kind, HttpError::internal)?;
+        check_kind(kind, HttpError::rejected)?;
     }
     if kind != kind::DEFAULTS && !call.params.get("filter").is_empty() {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::rejected(format!(
             "filtering not supported for config entry kind={kind}"
         )));
     }
@@ -188,7 +188,7 @@ fn check_kind(kind: &str, to_http_error: fn(String) -> HttpError) -> Result<(), 
 /// Parses `?cas=`, the modify index that the entry must have for a check-and-set write.
 pub(super) fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
     let invalid = |text| {
-        HttpError::internal(format!(
+        HttpError::rejected(format!(
             "strconv.ParseUint: parsing {text:?}: invalid syntax"
         ))
     };
@@ -254,7 +254,7 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         .iter()
         .find(|text| text.parse::<IpAddr>().is_err())
     {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::rejected(format!(
             "{text:?} is not an IP address"
         )));
     }

@@ -83,7 +83,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let sent = sent_intention(&mut call).await?;
     if !sent.id.is_empty() {
-        return Err(HttpError::internal(
+        return Err(HttpError::rejected(
             "ID must be empty when creating a new intention",
         ));
     }
@@ -100,7 +100,7 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
             reply_with_first(&api, &call, id, &has_id).await
         }
         Method::GET => Err(HttpError::bad(NOT_AN_ID)),
-        _ if !is_uuid(id) => Err(HttpError::internal(format!(
+        _ if !is_uuid(id) => Err(HttpError::rejected(format!(
             "Intention lookup failed: {NOT_AN_ID}"
         ))),
         Method::DELETE => {
@@ -204,7 +204,7 @@ async fn change(
         .iter()
         .any(|permission| permission.jwt.is_set());
     if needs_jwt {
-        return Err(HttpError::internal(
+        return Err(HttpError::rejected(
             "Tribune cannot verify a JWT in the mesh",
         ));
     }
@@ -293,7 +293,7 @@ fn is_by_source(call: &Call) -> Result<bool, HttpError> {
     match required(call, "by")? {
         "source" => Ok(true),
         "destination" => Ok(false),
-        _ => Err(HttpError::internal(
+        _ => Err(HttpError::rejected(
             "'by' parameter must be one of 'source' or 'destination'",
         )),
     }
@@ -342,7 +342,7 @@ pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (source, destination) = source_and_destination(&call)?;
     let source_type = call.params.get("source-type");
     if !["", "consul"].contains(&source_type) {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::rejected(format!(
             "unsupported SourceType: {source_type:?}"
         )));
     }
@@ -385,7 +385,7 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
         .await?
         .require(Resource::Service.write(target))?;
     require_enabled(&api).map_err(|error| {
-        HttpError::internal(format!("failed getting intention match: {}", error.text))
+        HttpError::rejected(format!("failed getting intention match: {}", error.text))
     })?;
     let rows = lookup::ask(&api, &call.caller, query::entries(of_destination(target))).await?;
     let connection = intention::Call {
@@ -431,14 +431,14 @@ fn source_and_destination(call: &Call) -> Result<(String, String), HttpError> {
 fn required<'a>(call: &'a Call, name: &str) -> Result<&'a str, HttpError> {
     call.params
         .find(name)
-        .ok_or_else(|| HttpError::internal(format!("required query parameter '{name}' not set")))
+        .ok_or_else(|| HttpError::rejected(format!("required query parameter '{name}' not set")))
 }
 
 /// Extracts the service name from `[partition/][namespace/]name`. Tribune has neither partitions
 /// nor namespaces, so they are ignored.
 fn service_name(parameter: &str, text: &str) -> Result<String, HttpError> {
     if text.matches('/').count() > 2 {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::rejected(format!(
             "{parameter} {text:?} is invalid: input can contain at most two '/'"
         )));
     }

@@ -67,7 +67,7 @@ pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::System(SystemCommand::Autopilot(Box::new(set)));
     match api.cluster.propose(command, write).await? {
         Outcome::Flag(is_done) => Ok(Reply::json(&is_done, layout)),
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
 }

@@ -84,7 +84,7 @@ pub async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .call(ServerCall::RotateRoot, call.caller)
         .await?
     {
-        CallOutcome::Failed(message) => Err(HttpError::internal(message)),
+        CallOutcome::Failed(message) => Err(HttpError::rejected(message)),
         _ => Ok(Reply::done()),
     }
 }

@@ -83,7 +83,7 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::System(SystemCommand::FeatureGates(Box::new(set)));
     let applied = match api.cluster.propose(command, write).await? {
         Outcome::Flag(is_done) => is_done,
-        Outcome::Refused(refusal) => return Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => return Err(refusal.into()),
         other => return Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     };
     let (_, gates_after) = read_gates(&api, &options).await?;
@@ -116,7 +116,7 @@ fn gate_name(call: &Call) -> Result<String, HttpError> {
     if is_known(&name) {
         return Ok(name);
     }
-    Err(HttpError::internal(format!(
+    Err(HttpError::rejected(format!(
         "unknown feature gate {name:?}"
     )))
 }

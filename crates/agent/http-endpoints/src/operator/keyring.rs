@@ -324,7 +324,7 @@ async fn carry_out(
         }
         // The server has reported on no gossip pool, so assume that it has none.
         _ => {
-            return Err(HttpError::internal(
+            return Err(HttpError::rejected(
                 "gossip is disabled: ports.serf_lan is -1",
             ));
         }
@@ -422,7 +422,7 @@ fn failure(errors: &[String], conclusion: Option<&str>) -> HttpError {
         .map(|text| format!("\n{text}"))
         .unwrap_or_default();
     let list = errors.join("\n\t* ");
-    HttpError::internal(format!(
+    HttpError::rejected(format!(
         "{} errors occurred:\n\t* {list}{end}",
         errors.len()
     ))

@@ -65,7 +65,7 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
                 .iter()
                 .find(|row| row.node_id.to_string() == id);
             let raft_id = server.map(|row| row.raft_id);
-            Some(raft_id.ok_or_else(|| HttpError::internal(messages::no_address_of_server(id)))?)
+            Some(raft_id.ok_or_else(|| HttpError::rejected(messages::no_address_of_server(id)))?)
         }
     };
     let term = api.cluster.status().term;
@@ -74,7 +74,7 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
         to: successor,
     };
     match api.cluster.signal(transfer, call.caller.clone()).await {
-        Ok(SignalOutcome::NotFound) => Err(HttpError::internal(messages::NO_PEER)),
+        Ok(SignalOutcome::NotFound) => Err(HttpError::rejected(messages::NO_PEER)),
         // The transfer request waited for the next leader, and none took over in time.
         Err(ClusterError::LeadershipLost) => Err(HttpError::internal(
             "the other server did not take over in time: check its health, or choose another one",
@@ -106,7 +106,7 @@ pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     });
     let raft_id = server.map(|row| row.raft_id);
     let raft_id =
-        raft_id.ok_or_else(|| HttpError::internal(messages::no_peer(parameter, wanted)))?;
+        raft_id.ok_or_else(|| HttpError::rejected(messages::no_peer(parameter, wanted)))?;
     let_leave(&api, &call, raft_id, LeaveReason::Removed).await?;
     Ok(Reply::done())
 }
@@ -124,7 +124,7 @@ pub async fn let_leave(
     let write = options::write(call, &api.config)?;
     let command = Command::System(SystemCommand::Leave { raft_id, reason });
     match api.cluster.propose(command, write).await? {
-        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         outcome => Ok(outcome),
     }
 }

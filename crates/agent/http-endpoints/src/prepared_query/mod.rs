@@ -199,7 +199,7 @@ fn parse_limit(call: &Call) -> Result<usize, HttpError> {
             .parse::<i64>()
             .map(|limit| usize::try_from(limit).unwrap_or(NO_LIMIT))
             .map_err(|_| {
-                HttpError::internal(format!(
+                HttpError::rejected(format!(
                     "Bad limit: strconv.Atoi: parsing {text:?}: invalid syntax"
                 ))
             }),

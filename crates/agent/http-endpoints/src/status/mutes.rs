@@ -125,7 +125,7 @@ async fn propose(api: &Api, command: SystemCommand, write: Write) -> Result<Outc
             Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, NOT_UPGRADED))
         }
         Ok(Outcome::Refused(Refusal::Invalid(reason))) => Err(HttpError::bad(reason)),
-        Ok(Outcome::Refused(refusal)) => Err(HttpError::internal(refusal.to_string())),
+        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
         Ok(outcome) => Ok(outcome),
         Err(error) => Err(error.into()),
     }

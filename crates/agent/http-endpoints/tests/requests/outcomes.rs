@@ -6,7 +6,9 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderValue;
 use tribune_cluster::ClusterError;
-use tribune_http_api::{Api, Call, answer};
+use tribune_http_api::error::make_safe;
+use tribune_http_api::{Api, Call, HttpError, answer};
+use tribune_http_server::Reply;
 use tribune_state::acl::Denial;
 
 use crate::memory::{Agent, MemoryCluster, api, api_of, ask, config};
@@ -72,6 +74,12 @@ async fn the_mistakes_of_a_client_are_no_failures() {
         ("GET /v1/kv/nosuch", 404),
         ("GET /v1/kv/a?index=x", 400),
         ("GET /v1/catalog/nodes?filter=((", 500),
+        ("PUT /v1/kv/a?cas=abc", 500),
+        ("PUT /v1/kv/a?acquire=nosuch", 500),
+        ("GET /v1/kv/a?dc=typo", 500),
+        ("GET /v1/catalog/nodes?dc=typo", 500),
+        ("GET /v1/config/nosuch", 500),
+        ("PUT /v1/agent/force-leave/nosuch", 500),
         ("GET /v1/peerings", 501),
         ("GET /v1/acl/policies", 401),
     ] {
@@ -108,14 +116,21 @@ async fn a_refusal_counts_unless_it_answers_a_person_or_a_question_about_the_tok
 }
 
 #[tokio::test]
-async fn a_failure_never_quotes_the_token() {
-    let api = api("");
-    let request = format!("PUT /v1/agent/force-leave/{SECRET}");
-    assert_eq!(from_client(&api, &request, None).await, 500);
-    let failures = failures(&api);
-    assert!(
-        matches!(&failures[..], [only] if only.contains("hidden")),
-        "{failures:?}"
-    );
-    assert!(!failures[0].contains(SECRET));
+async fn a_balancer_that_may_not_report_is_no_failure() {
+    let api = api(r#"http_config { allow_write_http_from = ["10.0.0.0/8"] }"#);
+    for route in ["report", "answer/1"] {
+        let request = format!("PUT /v1/agent/load-balancers/{route}");
+        assert_eq!(from_client(&api, &request, None).await, 403);
+    }
+    assert_eq!(failures(&api), [""; 0]);
+
+    assert_eq!(from_client(&api, "PUT /v1/kv/a", None).await, 403);
+    assert_eq!(failures(&api).len(), 1);
+}
+
+#[test]
+fn a_failure_never_quotes_the_token() {
+    let mut reply = Reply::from(HttpError::internal(format!("cannot read {SECRET}")));
+    make_safe(&mut reply, SECRET);
+    assert_eq!(reply.failure.unwrap().error, "cannot read hidden");
 }

@@ -41,7 +41,7 @@ pub async fn begin(
 
 /// Converts the servers' refusal of a session command to an HTTP error.
 pub fn refused(refusal: &Refusal) -> HttpError {
-    HttpError::internal(format!("apply failed: {refusal}"))
+    HttpError::of_refusal(refusal, format!("apply failed: {refusal}"))
 }
 
 /// Validates a request, and converts it to the command that creates a session.
@@ -50,13 +50,13 @@ pub fn refused(refusal: &Refusal) -> HttpError {
 /// If the node's name is missing, or if the behavior or the TTL is invalid.
 fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
     if request.node.is_empty() {
-        return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
+        return Err(HttpError::rejected(messages::SESSION_MUST_PROVIDE_NODE));
     }
     let behavior = match request.behavior.as_str() {
         "" | "release" => Behavior::Release,
         "delete" => Behavior::Delete,
         other => {
-            return Err(HttpError::internal(format!(
+            return Err(HttpError::rejected(format!(
                 "Invalid Behavior setting '{other}'"
             )));
         }
@@ -93,11 +93,11 @@ fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
     }
     let ttl: GoDuration = text
         .parse()
-        .map_err(|error| HttpError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
+        .map_err(|error| HttpError::rejected(format!("Session TTL '{text}' invalid: {error}")))?;
     let bounds = GoDuration::from(ttl_min)..=GoDuration::from(TTL_MAX);
     let has_ttl = ttl != GoDuration::ZERO;
     if has_ttl && !bounds.contains(&ttl) {
-        return Err(HttpError::internal(format!(
+        return Err(HttpError::rejected(format!(
             "Invalid Session TTL '{}', must be between [{}={}]",
             ttl.0,
             bounds.start(),

@@ -44,7 +44,7 @@ const BURST: Duration = Duration::from_secs(1);
 /// set, 0.1 per second.
 const SIGNING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The maximum length of the name of a service that asks for a certificate.
-const NAME_BYTES_MAX: usize = 256;
+pub const NAME_BYTES_MAX: usize = 256;
 /// The chain of a root that no earlier root has cross-signed.
 const NO_CROSS_SIGNATURES: String = String::new();
 

@@ -38,6 +38,7 @@ use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::replication::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
+pub use self::ca::NAME_BYTES_MAX;
 pub use self::state::{MeshSettings, MeshState};
 use super::federation_driver::{CurrentContext, MOVE_WAIT_MAX};
 

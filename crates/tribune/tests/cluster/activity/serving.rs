@@ -42,14 +42,11 @@ fn one_refused_program_is_noticed_among_many_that_work() {
         let observer = Observer::at(http, "root");
         let row = observer.await_failure("api-access", "permission-denied");
         let error = error_of(&row);
-        for expected in [
-            "/v1/kv/",
-            "key:write",
-            token["AccessorID"].as_str().unwrap(),
-        ] {
-            assert!(error.contains(expected), "{error}");
-        }
-        assert!(!error.contains(secret(&token)));
+        assert_eq!(
+            error,
+            "a write to /v1/kv/ from 127.0.0.1 got status 403: \
+             the request needs the permission 'key:write'"
+        );
         assert_eq!(observer.failing("api-access").unwrap().len(), 1);
         assert!(observer.failing("http-api").unwrap().is_empty());
     });

@@ -23,7 +23,7 @@ fn invalid_registrations_have_the_texts_of_consul() {
             messages::MUST_PROVIDE_SERVICE_NAME,
         ),
     ] {
-        assert_eq!(refused(body), Some(HttpError::internal(text)), "{body}");
+        assert_eq!(refused(body), Some(HttpError::rejected(text)), "{body}");
     }
     assert_eq!(refused(r#"{"Node":"x","SkipNodeUpdate":true}"#), None);
 }
