@@ -88,10 +88,10 @@ fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
             let text = format!("the route is {action}");
             traffic.last_fault = Some(Fault::new(FaultKind::InvalidRoute, text));
         }
-        let first_backend = action
-            .backends()
-            .next()
-            .filter(|_| matches!(action, Action::Forward(_)));
+        let first_backend = match action {
+            Action::Forward(_) => action.backends().next(),
+            _ => None,
+        };
         let service = first_backend.map(|key| key.service.as_str());
         let service = service.or(entry.route.origin.service());
         add(service.unwrap_or_default(), false, traffic);

@@ -25,7 +25,7 @@ const NONE_HERE: &str = "No load balancer here has a table of routes, as it woul
                          routes_from_tags. For a separate one, set -status-addr to its \
                          -status-listen";
 
-/// The same question in the two forms that the API has for it.
+/// One question to front doors, in each of the two forms that the API has for it.
 pub(super) struct Request<'a> {
     /// The route that asks the agent's own front doors, or those behind a status port.
     pub own_path: &'static str,

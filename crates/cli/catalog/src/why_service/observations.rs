@@ -66,7 +66,8 @@ fn request_lines(known: &KnownReport, row: &ActivityReport) -> Option<Vec<String
         rounded(GoDuration::from(age))
     };
 
-    let (failures, attempts) = (row.minute.failures, row.minute.attempts);
+    let failures = row.minute.failures;
+    let attempts = row.minute.attempts;
     let mut summary = format!("  {requests} on {place}: {failures} of {attempts} failed");
     if known.is_silent {
         summary += &format!("; its last report is {} old", age(0));

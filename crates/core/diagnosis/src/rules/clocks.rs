@@ -18,7 +18,7 @@ use crate::facts::RunningAgent;
 use crate::finding::{Dependency, Finding};
 use crate::report::ProblemKind;
 
-/// So many servers can outvote one wrong clock without the help of client agents.
+/// The fewest servers that can outvote one wrong clock without the help of client agents.
 const DECIDING_SERVERS_MIN: usize = 3;
 /// A smaller change of an offset comes from the measurement, and is not worth gossip.
 const CHANGE_S_MIN: u64 = 5;

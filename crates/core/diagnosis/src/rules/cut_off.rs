@@ -9,7 +9,8 @@ use crate::facts::{Facts, RunningAgent};
 use crate::finding::{Dependency, Finding};
 use crate::report::{ProblemKind, Reason, Severity};
 
-/// So many cut-off client agents have a common cause. Beyond about twenty, they no longer say so.
+/// If at least this many client agents are cut off, they are taken to have a common cause. Only
+/// about twenty of them announce it, so there may be more.
 const WIDESPREAD_NODES_MIN: usize = 5;
 
 /// Finds the client agents that say by gossip that they reach no server.

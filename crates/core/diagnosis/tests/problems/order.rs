@@ -14,9 +14,9 @@ const SHUFFLES: u64 = 4;
 /// A small generator with a fixed seed, so that a failure repeats.
 ///
 /// Source: the constants of Knuth's MMIX.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005);
         self.0 = self.0.wrapping_add(1_442_695_040_888_963_407);
@@ -46,9 +46,9 @@ pub fn assert_independent_of_order(
             expected,
             "shuffle {seed}"
         );
-        let mut dice = Dice(seed ^ facts.now_ms);
+        let mut rng = SeededRng(seed ^ facts.now_ms);
         for last in 1..rules.len() {
-            rules.swap(last, dice.below(last + 1));
+            rules.swap(last, rng.below(last + 1));
         }
     }
 }
@@ -56,38 +56,38 @@ pub fn assert_independent_of_order(
 const NODES: [&str; 6] = ["s1", "s2", "s3", "n1", "n2", "n3"];
 const SERVICES: [&str; 4] = ["web", "api", "db", "gone"];
 
-fn break_catalog(world: &mut World, dice: &mut Dice) {
+fn break_catalog(world: &mut World, rng: &mut SeededRng) {
     for _ in 0..6 {
-        let status = dice.pick(&["passing", "passing", "warning", "critical"]);
-        world.set_with_sidecar(dice.pick(&NODES), dice.pick(&["web", "api", "db"]), status);
+        let status = rng.pick(&["passing", "passing", "warning", "critical"]);
+        world.set_with_sidecar(rng.pick(&NODES), rng.pick(&["web", "api", "db"]), status);
     }
     for check in ["serfHealth", "disk", "_node_maintenance"] {
-        if dice.one_in(2) {
-            world.set_node(dice.pick(&NODES), check, "critical");
+        if rng.one_in(2) {
+            world.set_node(rng.pick(&NODES), check, "critical");
         }
     }
 }
 
-fn break_agents(world: &mut World, dice: &mut Dice) {
+fn break_agents(world: &mut World, rng: &mut SeededRng) {
     let mut servers = Vec::new();
     for name in NODES {
         let is_server = name.starts_with('s');
         world.agents.push(RunningAgent {
             name: name.to_owned(),
             is_server,
-            disk: (is_server && dice.one_in(4))
-                .then(|| dice.pick(&[DiskFault::Full, DiskFault::Stalled])),
-            cut_off: (!is_server && dice.one_in(4)).then_some(Cause::TlsFailed),
-            certificate_end: dice.one_in(4).then(|| "2026-01-05".to_owned()),
-            has_refused_token: dice.one_in(4),
-            clock_offset_s: dice.pick(&[0, 0, 0, 300]),
+            disk: (is_server && rng.one_in(4))
+                .then(|| rng.pick(&[DiskFault::Full, DiskFault::Stalled])),
+            cut_off: (!is_server && rng.one_in(4)).then_some(Cause::TlsFailed),
+            certificate_end: rng.one_in(4).then(|| "2026-01-05".to_owned()),
+            has_refused_token: rng.one_in(4),
+            clock_offset_s: rng.pick(&[0, 0, 0, 300]),
             ..RunningAgent::default()
         });
         if is_server {
             servers.push(ServerHealth {
                 name: name.to_owned(),
                 is_voter: true,
-                is_alive: !dice.one_in(4),
+                is_alive: !rng.one_in(4),
                 is_healthy: true,
                 missing_entries: 0,
             });
@@ -96,7 +96,7 @@ fn break_agents(world: &mut World, dice: &mut Dice) {
     world.leader.servers = Ok(servers);
 }
 
-fn break_requests(world: &mut World, dice: &mut Dice) {
+fn break_requests(world: &mut World, rng: &mut SeededRng) {
     let token = TokenUse::Agent;
     let causes = [
         Cause::Unknown,
@@ -115,28 +115,28 @@ fn break_requests(world: &mut World, dice: &mut Dice) {
         Part::ServerConnection,
     ];
     for _ in 0..5 {
-        world.fail_calls(dice.pick(&SERVICES), dice.pick(&SERVICES));
-        let part = dice.pick(&[Part::Dns, Part::Route, Part::MeshCalls]);
+        world.fail_calls(rng.pick(&SERVICES), rng.pick(&SERVICES));
+        let part = rng.pick(&[Part::Dns, Part::Route, Part::MeshCalls]);
         world.report(
-            dice.pick(&NODES),
+            rng.pick(&NODES),
             part,
-            dice.pick(&SERVICES),
-            dice.pick(&causes),
+            rng.pick(&SERVICES),
+            rng.pick(&causes),
         );
-        world.report(dice.pick(&NODES), dice.pick(&jobs), "", dice.pick(&causes));
+        world.report(rng.pick(&NODES), rng.pick(&jobs), "", rng.pick(&causes));
     }
 }
 
-fn break_federation(world: &mut World, dice: &mut Dice) {
+fn break_federation(world: &mut World, rng: &mut SeededRng) {
     let probe = Probe {
         asked_at_ms: world.now_ms,
-        outcome: dice.pick(&[ProbeOutcome::Answered, ProbeOutcome::Silent]),
+        outcome: rng.pick(&[ProbeOutcome::Answered, ProbeOutcome::Silent]),
     };
     world.federation.others = vec![OtherDatacenter {
         name: "west".to_owned(),
         probe: Some(probe),
     }];
-    world.federation.is_primary_disputed = dice.one_in(2);
+    world.federation.is_primary_disputed = rng.one_in(2);
     world.federation.copies = vec![CopyState {
         subject: "tokens".to_owned(),
         source: "west".to_owned(),
@@ -149,14 +149,14 @@ fn break_federation(world: &mut World, dice: &mut Dice) {
 #[test]
 fn worlds_with_many_faults_have_one_diagnosis_with_unique_ids() {
     for seed in 0..200 {
-        let mut dice = Dice(seed);
+        let mut rng = SeededRng(seed);
         let mut world = World::formed();
         world.now_ms += seed;
-        break_catalog(&mut world, &mut dice);
-        break_agents(&mut world, &mut dice);
-        break_requests(&mut world, &mut dice);
-        break_federation(&mut world, &mut dice);
-        if dice.one_in(5) {
+        break_catalog(&mut world, &mut rng);
+        break_agents(&mut world, &mut rng);
+        break_requests(&mut world, &mut rng);
+        break_federation(&mut world, &mut rng);
+        if rng.one_in(5) {
             world.leader = LeaderFacts::absent(Reason::Electing.into());
         }
 

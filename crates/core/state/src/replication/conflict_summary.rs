@@ -36,10 +36,10 @@ pub struct UnsettledConflicts {
 /// Whether a copy and its source share a history of writes. The most serious case comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SourceRelation {
-    /// They do, so the conflicts do not hold up other changes.
+    /// The two share a history, so the conflicts do not hold up other changes.
     Related,
-    /// They seem not to, probably because the source was promoted before this datacenter was
-    /// upgraded. Only revocations are copied.
+    /// The two seem to share no history, probably because the source was promoted before this
+    /// datacenter was upgraded. Only revocations are copied.
     PromotedEarly,
     /// The source has lost its data, or is another cluster. Only revocations are copied.
     Foreign,

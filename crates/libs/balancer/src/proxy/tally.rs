@@ -34,7 +34,7 @@ impl Tally {
     }
 
     /// Counts a request that the balancer has refused on purpose, or that its client has aborted.
-    /// It is reported as served, but is no sign that the instances respond.
+    /// The request is reported as served, but does not show that the instances respond.
     pub(super) fn count_refused(&self) {
         self.refused.fetch_add(1, Relaxed);
     }

@@ -8,9 +8,9 @@
 
 mod actions;
 mod datacenter;
-mod dice;
 mod faults;
 mod promises;
+mod rng;
 mod site;
 mod status;
 

@@ -15,7 +15,7 @@ use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Process, command, wait_until};
 
 use super::datacenter::Secondary;
-use super::dice::Dice;
+use super::rng::SeededRng;
 use super::{actions, promises};
 use crate::manual::stage::reserve_network;
 use crate::storage::full_disk::SmallDisk;
@@ -47,7 +47,7 @@ pub struct Site {
     /// Tokens, each with a time by which it has expired.
     pub expiring: Vec<(String, Instant)>,
     pub secondary: Option<Secondary>,
-    dice: Dice,
+    rng: SeededRng,
     network: (Ipv4Addr, OwnedFd),
     disks: BTreeMap<u8, SmallDisk>,
     folder: TempDir,
@@ -68,7 +68,7 @@ impl Site {
             purged,
             expiring: Vec::new(),
             secondary: None,
-            dice: Dice::new(seed),
+            rng: SeededRng::new(seed),
             network,
             disks,
             folder,
@@ -95,7 +95,7 @@ impl Site {
 
     /// A number below `count`.
     pub fn draw(&mut self, count: usize) -> usize {
-        self.dice.below(count)
+        self.rng.below(count)
     }
 
     pub fn any_server(&mut self) -> u8 {

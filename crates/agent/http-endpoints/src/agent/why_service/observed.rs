@@ -30,7 +30,10 @@ struct Trouble {
 
 impl Trouble {
     fn of(node: &str, is_own: bool, row: &ActivityReport) -> Option<Trouble> {
-        let last = row.last_failure.as_ref().filter(|_| row.is_failing())?;
+        if !row.is_failing() {
+            return None;
+        }
+        let last = row.last_failure.as_ref()?;
         Some(Trouble {
             node: node.to_owned(),
             is_own,

@@ -11,7 +11,7 @@ use crate::rules::Evidence;
 /// The leader replaces the root of the built-in CA at half of its life. With only one part in so
 /// many left, that has failed for long.
 const ROOT_LIFE_PARTS: i64 = 4;
-/// As for the certificates of agents.
+/// Agents warn about their own certificates equally early.
 const ROOT_WARNING_S_MAX: i64 = 30 * 24 * 3600;
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {

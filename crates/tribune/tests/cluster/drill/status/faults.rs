@@ -13,9 +13,9 @@ use tribune_testkit::Signal;
 
 use super::cluster::{Cluster, Host, Program, Role};
 use super::machine::{self, Block, Socket};
-use crate::drill::dice::Dice;
+use crate::drill::rng::SeededRng;
 
-pub type Draw = fn(&Cluster, &mut Dice) -> Result<Fault>;
+pub type Draw = fn(&Cluster, &mut SeededRng) -> Result<Fault>;
 
 pub const FAULTS: &[(&str, Draw)] = &[
     ("delete-token", any_token),
@@ -214,7 +214,7 @@ pub fn restart_tribune(cluster: &mut Cluster, host: Host) -> Result<()> {
     Ok(())
 }
 
-fn any_token(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
+fn any_token(cluster: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
     let spared = [
         ANONYMOUS_ACCESSOR,
         &cluster.operator.accessor,
@@ -224,7 +224,7 @@ fn any_token(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
     tokens.retain(|token| !spared.contains(&accessor(token)));
     // The ids differ from run to run.
     tokens.sort_by_key(|token| format!("{} {}", token["Description"], token["NodeIdentities"]));
-    let path = format!("acl/token/{}", accessor(&dice.pick(&tokens)));
+    let path = format!("acl/token/{}", accessor(&rng.pick(&tokens)));
     Ok(Fault::DeleteToken(cluster.get(&path)?))
 }
 
@@ -232,27 +232,27 @@ fn accessor(token: &Value) -> &str {
     token["AccessorID"].as_str().unwrap_or_default()
 }
 
-fn any_port(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
-    let program = dice.pick(&cluster.programs());
+fn any_port(cluster: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
+    let program = rng.pick(&cluster.programs());
     let sockets = machine::listening_sockets(cluster.process(&program.name)?.pid())?;
     ensure!(!sockets.is_empty(), "{} does not listen", program.name);
     Ok(Fault::BlockPort {
         program,
-        socket: dice.pick(&sockets),
-        block: dice.pick(&[Block::Drop, Block::Reject]),
-        is_also_local: !dice.one_in(3),
+        socket: rng.pick(&sockets),
+        block: rng.pick(&[Block::Drop, Block::Reject]),
+        is_also_local: !rng.one_in(3),
     })
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is a `Draw`")]
-fn any_disk(_: &Cluster, dice: &mut Dice) -> Result<Fault> {
-    Ok(Fault::FillDisk(dice.pick(&Host::all())))
+fn any_disk(_: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
+    Ok(Fault::FillDisk(rng.pick(&Host::all())))
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is a `Draw`")]
-fn any_process(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
-    let program = dice.pick(&cluster.programs());
-    Ok(if dice.one_in(2) {
+fn any_process(cluster: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
+    let program = rng.pick(&cluster.programs());
+    Ok(if rng.one_in(2) {
         Fault::Kill(program)
     } else {
         Fault::Pause(program)
@@ -260,22 +260,22 @@ fn any_process(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is a `Draw`")]
-fn any_clock(_: &Cluster, dice: &mut Dice) -> Result<Fault> {
+fn any_clock(_: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
     Ok(Fault::ShiftClock {
-        host: dice.pick(&Host::all()),
-        seconds: dice.pick(&CLOCK_SHIFTS_S) * dice.pick(&[1, -1]),
+        host: rng.pick(&Host::all()),
+        seconds: rng.pick(&CLOCK_SHIFTS_S) * rng.pick(&[1, -1]),
     })
 }
 
-fn any_file(cluster: &Cluster, dice: &mut Dice) -> Result<Fault> {
-    let host = dice.pick(&Host::all());
+fn any_file(cluster: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
+    let host = rng.pick(&Host::all());
     let disk = cluster.disk(host);
     let mut files = files_below(&disk)?;
     files.sort();
     Ok(Fault::RemoveFile {
         host,
-        path: dice.pick(&files).strip_prefix(&disk)?.to_owned(),
-        then: dice.pick(&[
+        path: rng.pick(&files).strip_prefix(&disk)?.to_owned(),
+        then: rng.pick(&[
             AfterRemoval::Nothing,
             AfterRemoval::Reload,
             AfterRemoval::Restart,

@@ -61,7 +61,7 @@ fn run_seed(seed: u64, directory: &Path, settings: &Settings, tally: &mut Tally)
     let mut session = Session::start(seed, directory).context("start the cluster")?;
     for _ in 0..ROUNDS_PER_SEED {
         let is_work = settings.faults.is_empty()
-            || (!settings.work.is_empty() && session.dice.one_in(ROUNDS_PER_WORK));
+            || (!settings.work.is_empty() && session.rng.one_in(ROUNDS_PER_WORK));
         let has_recovered = if is_work {
             session.work_round(&settings.work, tally)?
         } else {

@@ -18,7 +18,7 @@ use super::services::Services;
 use super::tally::{FaultResult, Tally, Violation};
 use super::watch::{Observation, Watch};
 use super::work::Work;
-use crate::drill::dice::Dice;
+use crate::drill::rng::SeededRng;
 
 /// A fault lasts at least this long, so that requests that hang have time to fail.
 const FAULT_TIME_MIN: Duration = Duration::from_secs(7);
@@ -40,7 +40,7 @@ const STEPS_PER_WORK_ROUND: usize = 3;
 const AFTER_WORK_TIME: Duration = Duration::from_secs(9);
 
 pub struct Session {
-    pub dice: Dice,
+    pub rng: SeededRng,
     pub clients: Arc<Clients>,
     pub client_token: Token,
     pub services: Services,
@@ -52,13 +52,13 @@ impl Session {
     pub fn start(seed: u64, directory: &Path) -> Result<Session> {
         // The previous seed may have ended in the middle of a fault.
         machine::unblock_ports()?;
-        let mut dice = Dice::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut cluster = Cluster::start(directory)?;
-        let services = Services::start(&mut cluster, dice.pick(&["tcp", "http"]))?;
+        let services = Services::start(&mut cluster, rng.pick(&["tcp", "http"]))?;
         clients::create_policy(&cluster)?;
         let client_token = clients::create_token(&cluster)?;
         let session = Session {
-            dice,
+            rng,
             clients: Arc::new(Clients::start(&client_token)),
             client_token,
             services,
@@ -74,12 +74,12 @@ impl Session {
 
     /// Causes and repairs one fault. Returns false if the cluster has not recovered.
     pub fn fault_round(&mut self, faults: &[(&str, Draw)], tally: &mut Tally) -> Result<bool> {
-        let (name, draw) = self.dice.pick(faults);
-        let fault = draw(&self.cluster, &mut self.dice).with_context(|| name.to_owned())?;
+        let (name, draw) = self.rng.pick(faults);
+        let fault = draw(&self.cluster, &mut self.rng).with_context(|| name.to_owned())?;
         let mut unharmed = Host::all();
         unharmed.retain(|host| !fault.hits(*host));
-        self.cluster.entry = self.dice.pick(&unharmed);
-        let is_long = self.dice.one_in(FAULTS_PER_LONG_FAULT);
+        self.cluster.entry = self.rng.pick(&unharmed);
+        let is_long = self.rng.one_in(FAULTS_PER_LONG_FAULT);
         let started = Instant::now();
 
         let applied = fault.apply(&mut self.cluster);
@@ -172,12 +172,12 @@ impl Session {
 
     /// Does some ordinary work. Returns false if the cluster is not well afterwards.
     pub fn work_round(&mut self, work: &[(&str, Work)], tally: &mut Tally) -> Result<bool> {
-        self.cluster.entry = self.dice.pick(&Host::all());
+        self.cluster.entry = self.rng.pick(&Host::all());
         let started = Instant::now();
         let mut round = self.begin_round();
         let mut steps = Vec::new();
         for _ in 0..STEPS_PER_WORK_ROUND {
-            let (name, step) = self.dice.pick(work);
+            let (name, step) = self.rng.pick(work);
             step(self).with_context(|| format!("{name}, after {steps:?}"))?;
             steps.push(format!("{name} (until {:.1?})", started.elapsed()));
         }

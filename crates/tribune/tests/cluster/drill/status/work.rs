@@ -31,7 +31,7 @@ pub const WORK: &[(&str, Work)] = &[
 const SCALED_SERVICES: [&str; 3] = [PUBLIC_SERVICES[0], PUBLIC_SERVICES[1], CALLED];
 
 fn deploy(session: &mut Session) -> Result<()> {
-    let service = session.dice.pick(&SCALED_SERVICES);
+    let service = session.rng.pick(&SCALED_SERVICES);
     replace_instances(session, service)
 }
 
@@ -51,16 +51,16 @@ fn replace_instances(session: &mut Session, service: &'static str) -> Result<()>
 
 /// Adds an instance, and then removes a random one.
 fn scale(session: &mut Session) -> Result<()> {
-    let service = session.dice.pick(&SCALED_SERVICES);
-    let host = session.dice.pick(&CLIENT_AGENTS);
+    let service = session.rng.pick(&SCALED_SERVICES);
+    let host = session.rng.pick(&CLIENT_AGENTS);
     add_instance(session, service, host)?;
-    let surplus = session.dice.pick(&session.services.instances_of(service));
+    let surplus = session.rng.pick(&session.services.instances_of(service));
     remove_instances(session, &[surplus])
 }
 
 /// Restarts the processes of a service one after the other. They stay registered.
 fn restart_application(session: &mut Session) -> Result<()> {
-    let service = session.dice.pick(&SCALED_SERVICES);
+    let service = session.rng.pick(&SCALED_SERVICES);
     let instances = session.services.instances_of(service);
     let mut spares = Vec::new();
     if let [only] = instances[..] {
@@ -115,13 +115,13 @@ fn restart_gracefully(session: &mut Session, host: Host) -> Result<()> {
 }
 
 fn reload(session: &mut Session) -> Result<()> {
-    let host = session.dice.pick(&Host::all());
+    let host = session.rng.pick(&Host::all());
     let reloaded = session.cluster.send(host, "PUT", "agent/reload", "");
     reloaded.map(drop)
 }
 
 fn write_keys(session: &mut Session) -> Result<()> {
-    for number in 0..=session.dice.below(50) {
+    for number in 0..=session.rng.below(50) {
         let path = format!("kv/settings/{number}");
         session.cluster.put(&path, &json!(number))?;
     }
@@ -131,8 +131,8 @@ fn write_keys(session: &mut Session) -> Result<()> {
 }
 
 fn write_intentions(session: &mut Session) -> Result<()> {
-    let other = session.dice.pick(&PUBLIC_SERVICES);
-    let action = session.dice.pick(&["-allow", "-deny"]);
+    let other = session.rng.pick(&PUBLIC_SERVICES);
+    let action = session.rng.pick(&["-allow", "-deny"]);
     for line in [
         format!("intention create {action} {other} {CALLED}"),
         format!("intention create -replace {CALLER} {CALLED}"),
@@ -151,7 +151,7 @@ fn rotate_client_token(session: &mut Session) -> Result<()> {
 }
 
 fn rotate_service_token(session: &mut Session) -> Result<()> {
-    let service = session.dice.pick(&SCALED_SERVICES);
+    let service = session.rng.pick(&SCALED_SERVICES);
     let old = session.services.replace_token(&session.cluster, service)?;
     replace_instances(session, service)?;
     old.map_or(Ok(()), |old| session.cluster.delete_token(&old.accessor))
@@ -183,5 +183,5 @@ fn remove_instances(session: &mut Session, instances: &[Instance]) -> Result<()>
 fn any_host_except(session: &mut Session, hosts: &[Host], spared: Host) -> Host {
     let mut others = hosts.to_vec();
     others.retain(|host| *host != spared);
-    session.dice.pick(&others)
+    session.rng.pick(&others)
 }

@@ -39,7 +39,8 @@ const OUTCOMES: Group = Group {
                 deregistered, or when a route has a misspelled name. DNS lookups count only if \
                 the service has existed before.",
             action: "Start and register an instance. If the service is gone on purpose, remove \
-                the route or stop the caller. The problem ends soon after the last request.",
+                the route, stop the caller, or mute the problem. It ends soon after the last \
+                request.",
             guide: "why.md",
         },
         Problem {

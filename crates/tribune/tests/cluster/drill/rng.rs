@@ -2,13 +2,13 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-pub struct Dice(DefaultHasher);
+pub struct SeededRng(DefaultHasher);
 
-impl Dice {
-    pub fn new(seed: u64) -> Dice {
+impl SeededRng {
+    pub fn new(seed: u64) -> SeededRng {
         let mut hasher = DefaultHasher::new();
         seed.hash(&mut hasher);
-        Dice(hasher)
+        SeededRng(hasher)
     }
 
     pub fn below(&mut self, count: usize) -> usize {
