@@ -71,6 +71,7 @@ for (const hasAcl of [false, true]) {
       ? ['', 'dc1/services', 'dc1/nodes', 'dc1/kv', 'dc1/balancers', 'dc1/cluster', 'dc1/acls']
       : []) {
       await anonymous.visit(path);
+      await anonymous.press('Continue without a token');
       await anonymous.sees('Log in to see more');
       await assertSound(anonymous);
     }
