@@ -60,12 +60,20 @@ async function timeAppearances(troubles, list) {
   return delays;
 }
 
-/** On the Chinese page, only names, commands and what others have said are in English. */
+/** Runs in the page. `.output` is the element that `rawError` makes. */
+const textsWithoutRawErrors = (lines) =>
+  lines.map((line) => {
+    const copy = line.cloneNode(true);
+    copy.querySelector(':scope > .output')?.remove();
+    return copy.textContent;
+  });
+
+/** On the Chinese page, only names, commands, outputs and raw errors are in English. */
 async function assertTranslated(diagnosis) {
   for (const { ID, Output = '' } of diagnosis.Problems) {
     const lines = chinesePage.locator(`[data-id="${ID}"] p.quiet`);
     await lines.first().waitFor();
-    for (const line of await lines.allTextContents()) {
+    for (const line of await lines.evaluateAll(textsWithoutRawErrors)) {
       const own = ID.startsWith('proxy-outdated') ? line : line.replace(Output, '');
       assert.doesNotMatch(own.replace(/`.*?`/g, ''), /([a-z]+ ){3}/, ID);
     }
