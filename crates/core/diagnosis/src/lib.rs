@@ -116,9 +116,13 @@ fn add_remembered_start(finding: &mut Finding, history: &History, viewer: Viewer
     if finding.since_ms.is_some() && !viewer.reads_catalog() {
         return;
     }
+    // A start that is computed from the ages in reports varies a little, so the first one stays.
+    if let Some(since_ms) = history.since_ms(&finding.id()) {
+        finding.since_ms = Some(since_ms);
+        return;
+    }
     // A viewer who sees all nodes may get one problem for the whole kind instead of this one.
-    let of_kind = || history.since_ms(finding.kind.name());
-    finding.note_time(history.since_ms(&finding.id()).or_else(of_kind));
+    finding.note_time(history.since_ms(finding.kind.name()));
 }
 
 /// Returns the diagnosis of an agent that reaches no server of its own datacenter, and knows only a

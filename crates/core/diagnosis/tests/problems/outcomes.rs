@@ -96,6 +96,16 @@ fn failing_requests_are_one_problem_for_a_service_even_without_a_known_cause() {
 }
 
 #[test]
+fn the_start_of_a_problem_does_not_move_with_the_age_of_its_report() {
+    let mut world = World::formed();
+    world.set_instance("n1", "shop", "passing");
+    world.report("n2", Part::Route, "shop", Cause::Unknown);
+    let since = world.diagnose().problems[0].since;
+    world.outcomes.reports[0].age_ms = 1000;
+    assert_eq!(world.diagnose().problems[0].since, since);
+}
+
+#[test]
 fn requests_are_critical_once_half_of_them_fail() {
     for (failures, verdict) in [(4, Verdict::Warning), (5, Verdict::Critical)] {
         let mut world = World::formed();
