@@ -533,8 +533,8 @@ fn deny_all() -> Arc<Intention> {
 fn unreadable_text(role: Role, cause: &Cause) -> &'static str {
     match (role, cause) {
         (Role::Upstream, Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }) => {
-            "the token of this proxy is refused, or may not read the service's instances; see \
-             `tribune why connection`"
+            "the token of this proxy is refused, or may not read the service's instances. An \
+             upstream in another datacenter needs a global token. See `tribune why connection`"
         }
         _ => UNREADABLE_TEXT,
     }
