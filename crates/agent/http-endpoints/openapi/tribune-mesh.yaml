@@ -505,7 +505,7 @@ components:
         Probe:
           type: array
           items:
-            $ref: '#/components/schemas/ProxyProbeStep'
+            $ref: '#/components/schemas/ProbeStep'
           description: The steps of the probe, up to the first one that failed.
     ProxyRecentCalls:
       type: object
@@ -524,21 +524,6 @@ components:
         Failing:
           type: boolean
           description: True if the failures have lasted long enough to be a problem.
-    ProxyProbeStep:
-      type: object
-      description: One step of a probe.
-      properties:
-        Stage:
-          type: string
-          enum: [listener, instance, name, tcp, tls, intention, application]
-          description: What was tested.
-        Result:
-          type: string
-          enum: [passed, failed, not-tested]
-          description: How the test ended.
-        Detail:
-          type: string
-          description: What happened, for people to read.
     MeshTraffic:
       type: object
       description: The calls between the services of the mesh.
@@ -658,6 +643,17 @@ components:
           description: >-
             How the calls fail, such as `no healthy instance`. Present only while the pair
             is failing.
+        CauseCode:
+          type: string
+          enum:
+            - no-instance
+            - at-limit
+            - unreachable
+            - timeout
+            - broken
+            - application-down
+            - error-responses
+          description: The same as `Cause`, for programs.
         Hour:
           $ref: '#/components/schemas/MeshCallTotals'
           description: The calls from `Since` until `Now`. Only with `service`.

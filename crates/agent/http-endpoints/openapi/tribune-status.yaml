@@ -909,7 +909,7 @@ components:
         Probe:
           type: array
           items:
-            $ref: '#/components/schemas/ServiceProbeStep'
+            $ref: '#/components/schemas/ProbeStep'
           description: The steps of the probe. Only with `try`.
     StaleInstance:
       type: object
@@ -925,20 +925,22 @@ components:
         Failure:
           $ref: '#/components/schemas/ObservedFailure'
           description: Why the agent cannot update the catalog.
-    ServiceProbeStep:
+    ProbeStep:
       type: object
-      description: One step of the path that a client takes to a service.
-      required: [Action]
+      description: One step of a probe, which follows the path of a real request.
+      required: [Stage, Result, Detail]
       properties:
-        Action:
+        Stage:
           type: string
-          description: What the agent has tried.
+          enum: [dns, listener, instance, name, tcp, tls, intention, application]
+          description: What was tested.
         Result:
           type: string
-          description: What the step has found, unless it has failed.
-        Failure:
-          $ref: '#/components/schemas/ObservedFailure'
-          description: Why the step has failed. Missing if it has succeeded.
+          enum: [passed, failed, not-tested]
+          description: How the test ended.
+        Detail:
+          type: string
+          description: What happened, for people to read.
     ActivityList:
       type: object
       description: What has recently happened to requests and background jobs.

@@ -6,6 +6,7 @@
 //! Invariant: nothing here contains a token, a key, or the id of a prepared query.
 
 use serde::{Deserialize, Serialize};
+use tribune_outcomes::probe::ProbeStep;
 use tribune_outcomes::{Counts, Failure, LastFailure};
 
 /// Asks a proxy how it reaches one service.
@@ -111,79 +112,4 @@ pub struct RecentCalls {
     /// True if the failures are a problem by the rule of `tribune status`.
     #[serde(rename = "Failing")]
     pub is_failing: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ProbeStep {
-    pub stage: Stage,
-    pub result: StepResult,
-    pub detail: String,
-}
-
-/// The stages that a call passes, in their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Stage {
-    /// The source's proxy accepts the connection of its application.
-    Listener,
-    /// The source's proxy selects an instance.
-    Instance,
-    /// The instance's host name is resolved.
-    Name,
-    Tcp,
-    /// The two proxies verify each other's certificates.
-    Tls,
-    Intention,
-    /// The destination's proxy connects to its application.
-    Application,
-    /// A stage that only a later version knows.
-    #[serde(other)]
-    Other,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StepResult {
-    Passed,
-    Failed,
-    #[serde(other)]
-    NotTested,
-}
-
-impl ProbeStep {
-    pub fn passed(stage: Stage, detail: impl Into<String>) -> ProbeStep {
-        ProbeStep::new(stage, StepResult::Passed, detail.into())
-    }
-
-    pub fn failed(stage: Stage, detail: impl Into<String>) -> ProbeStep {
-        ProbeStep::new(stage, StepResult::Failed, detail.into())
-    }
-
-    pub fn not_tested(stage: Stage, detail: impl Into<String>) -> ProbeStep {
-        ProbeStep::new(stage, StepResult::NotTested, detail.into())
-    }
-
-    fn new(stage: Stage, result: StepResult, detail: String) -> ProbeStep {
-        ProbeStep {
-            stage,
-            result,
-            detail,
-        }
-    }
-}
-
-impl Stage {
-    pub fn name(self) -> &'static str {
-        match self {
-            Stage::Listener => "listener",
-            Stage::Instance => "instance",
-            Stage::Name => "name",
-            Stage::Tcp => "tcp",
-            Stage::Tls => "tls",
-            Stage::Intention => "intention",
-            Stage::Application => "application",
-            Stage::Other => "other",
-        }
-    }
 }

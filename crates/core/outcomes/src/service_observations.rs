@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cause::Failure;
 use crate::list::ActivityList;
+use crate::probe::ProbeStep;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -37,17 +38,4 @@ impl StaleInstance {
             self.failure.error
         )
     }
-}
-
-/// One step of the path that a client takes to a service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ProbeStep {
-    /// What the agent has tried, such as `connect to 10.0.0.7:8080`.
-    pub action: String,
-    /// What the step has found, unless it has failed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub result: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub failure: Option<Failure>,
 }

@@ -13,13 +13,13 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use serde::Serialize;
 use tribune_balancer::matcher::host;
 use tribune_balancer::matcher::url::Url;
 use tribune_cli_base::Failure;
 use tribune_client::tls::{Credentials, TlsFiles};
+use tribune_outcomes::probe::{ProbeStep, Stage};
 use tribune_routes::explain::Outcome;
-use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage};
+use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage as FrontDoorStage};
 use tribune_routes::report::UrlReport;
 
 /// How long the probe waits at each step. A front door may wait five seconds for the catalog.
@@ -35,54 +35,6 @@ pub(super) struct Probe {
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     /// The whole HTTP request, or `None` if the URL stands for a connection.
     request: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ProbeStep {
-    pub step: Step,
-    pub is_failed: bool,
-    pub detail: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Step {
-    Connect,
-    Tls,
-    Route,
-    Middleware,
-    Instance,
-    /// Everything after the connection, if the front door has not said how far the probe has come.
-    Response,
-}
-
-impl Step {
-    pub fn name(self) -> &'static str {
-        match self {
-            Step::Connect => "connect",
-            Step::Tls => "TLS",
-            Step::Route => "route",
-            Step::Middleware => "middleware",
-            Step::Instance => "instance",
-            Step::Response => "response",
-        }
-    }
-
-    fn passed(self, detail: impl ToString) -> ProbeStep {
-        ProbeStep {
-            step: self,
-            is_failed: false,
-            detail: detail.to_string(),
-        }
-    }
-
-    fn failed(self, detail: impl ToString) -> ProbeStep {
-        ProbeStep {
-            is_failed: true,
-            ..self.passed(detail)
-        }
-    }
 }
 
 impl Probe {
@@ -121,23 +73,22 @@ impl Probe {
         machine: &str,
         steps: &mut Vec<ProbeStep>,
     ) -> Result<ProbeStep, ProbeStep> {
-        let address = listener_address(&report.listen, machine)
-            .map_err(|error| Step::Connect.failed(error))?;
-        let mut socket = connect(address)
-            .map_err(|error| Step::Connect.failed(format!("{address}: {error}")))?;
-        steps.push(Step::Connect.passed(address));
-        let control = socket
-            .try_clone()
-            .map_err(|error| Step::Connect.failed(error))?;
+        let failed = |error: io::Error| ProbeStep::failed(Stage::Tcp, error.to_string());
+        let address = listener_address(&report.listen, machine).map_err(failed)?;
+        let mut socket = connect(address).map_err(|error| {
+            ProbeStep::failed(Stage::Tcp, format!("cannot connect to {address}: {error}"))
+        })?;
+        let control = socket.try_clone().map_err(failed)?;
+        let detail = format!("connected to {address}");
+        steps.push(ProbeStep::passed(Stage::Tcp, detail));
 
         let mut stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(socket),
             Some((config, name)) => {
                 let tls = handshake(config, name, &mut socket)
-                    .map_err(|error| Step::Tls.failed(describe(&error)))?;
-                steps.push(
-                    Step::Tls.passed(format!("the certificate is valid for {}", name.to_str())),
-                );
+                    .map_err(|error| ProbeStep::failed(Stage::Tls, describe(&error)))?;
+                let detail = format!("the certificate is valid for {}", name.to_str());
+                steps.push(ProbeStep::passed(Stage::Tls, detail));
                 Box::new(StreamOwned::new(tls, socket))
             }
         };
@@ -146,7 +97,7 @@ impl Probe {
             return Ok(watch_connection(&mut *stream));
         };
         let response = exchange(&mut *stream, request)
-            .map_err(|error| Step::Response.failed(describe(&error)))?;
+            .map_err(|error| ProbeStep::failed(Stage::Response, describe(&error)))?;
         Ok(response.judge(report, steps))
     }
 }
@@ -247,16 +198,21 @@ fn handshake(
 /// Finds out whether the front door keeps a connection open, without sending anything.
 fn watch_connection(stream: &mut dyn Stream) -> ProbeStep {
     match stream.read(&mut [0]) {
-        Ok(1..) => Step::Instance.passed("it sent data"),
-        Err(error) if is_timeout(&error) => Step::Response.passed("the connection stays open"),
-        Ok(0) | Err(_) => Step::Response.failed("the connection was closed without any data"),
+        Ok(1..) => ProbeStep::passed(Stage::Instance, "it sent data"),
+        Err(error) if is_timeout(&error) => {
+            ProbeStep::passed(Stage::Response, "the connection stays open")
+        }
+        Ok(0) | Err(_) => ProbeStep::failed(
+            Stage::Response,
+            "the connection was closed without any data",
+        ),
     }
 }
 
 /// The head of the response to a probe.
 struct Response {
     status: StatusCode,
-    stage: Option<Stage>,
+    stage: Option<FrontDoorStage>,
     /// The front door's own error.
     problem: Option<String>,
 }
@@ -303,7 +259,7 @@ impl Response {
             Some(String::from_utf8_lossy(found.value).into_owned())
         };
         let stage_name = value(STAGE_HEADER).unwrap_or_default();
-        let mut stages = Stage::ALL.into_iter();
+        let mut stages = FrontDoorStage::ALL.into_iter();
         let response = Response {
             status: StatusCode::from_u16(head.code.unwrap_or(0)).map_err(io::Error::other)?,
             stage: stages.find(|stage| stage.as_str() == stage_name),
@@ -315,11 +271,11 @@ impl Response {
     /// Adds the stages that the probe has passed to `steps`, and returns the one where it ended.
     fn judge(self, report: &UrlReport, steps: &mut Vec<ProbeStep>) -> ProbeStep {
         let Response { status, stage, .. } = self;
-        if stage > Some(Stage::Route) {
-            steps.push(Step::Route.passed("found"));
+        if stage > Some(FrontDoorStage::Route) {
+            steps.push(ProbeStep::passed(Stage::Route, "found"));
         }
-        if stage > Some(Stage::Middleware) {
-            steps.push(Step::Middleware.passed("passed"));
+        if stage > Some(FrontDoorStage::Middleware) {
+            steps.push(ProbeStep::passed(Stage::Middleware, "passed"));
         }
         let explanation = &report.explanation;
         let is_fixed_response =
@@ -327,20 +283,20 @@ impl Response {
         let is_refused = status.as_u16() >= 400 && !is_fixed_response;
         // An application may refuse a path or the method `HEAD`, and still work.
         let is_broken = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-        let (step, is_failed) = match stage {
-            Some(Stage::Route) => (Step::Route, is_refused),
-            Some(Stage::Middleware) => (Step::Middleware, is_refused),
-            Some(Stage::Instance) => (Step::Instance, is_broken),
-            None => (Step::Response, is_broken && !is_fixed_response),
+        let (last_stage, is_failed) = match stage {
+            Some(FrontDoorStage::Route) => (Stage::Route, is_refused),
+            Some(FrontDoorStage::Middleware) => (Stage::Middleware, is_refused),
+            Some(FrontDoorStage::Instance) => (Stage::Instance, is_broken),
+            None => (Stage::Response, is_broken && !is_fixed_response),
         };
         let detail = match self.problem {
             Some(problem) => format!("{status}: {problem}"),
             None => status.to_string(),
         };
-        ProbeStep {
-            step,
-            is_failed,
-            detail,
+        if is_failed {
+            ProbeStep::failed(last_stage, detail)
+        } else {
+            ProbeStep::passed(last_stage, detail)
         }
     }
 }
@@ -364,18 +320,18 @@ mod tests {
     #[test]
     fn the_stage_and_the_status_decide_which_step_fails() {
         for (status, stage, step, is_failed) in [
-            (404, "route", Step::Route, true),
-            (301, "route", Step::Route, false),
-            (401, "middleware", Step::Middleware, true),
-            (404, "instance", Step::Instance, false),
-            (501, "instance", Step::Instance, false),
-            (502, "instance", Step::Instance, true),
-            (503, "of-a-later-version", Step::Response, true),
+            (404, "route", Stage::Route, true),
+            (301, "route", Stage::Route, false),
+            (401, "middleware", Stage::Middleware, true),
+            (404, "instance", Stage::Instance, false),
+            (501, "instance", Stage::Instance, false),
+            (502, "instance", Stage::Instance, true),
+            (503, "of-a-later-version", Stage::Response, true),
         ] {
             let head = format!("HTTP/1.1 {status} X\r\nTribune-Probe-Stage: {stage}\r\n\r\n");
             let (response, _) = Response::parse(head.as_bytes()).unwrap().unwrap();
             let last = response.judge(&UrlReport::default(), &mut Vec::new());
-            assert_eq!((last.step, last.is_failed), (step, is_failed), "{head}");
+            assert_eq!((last.stage, last.has_failed()), (step, is_failed), "{head}");
         }
     }
 

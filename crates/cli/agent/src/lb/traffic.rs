@@ -1,25 +1,20 @@
 //! Describes what has recently happened to the real requests of a route.
 
-use std::time::Duration;
-
+use tribune_cli_observations::RecentRequests;
 use tribune_outcomes::{ActivityReport, Counts};
 
-/// Describes the requests of the last minute for one service, and the last failure.
-pub(super) fn describe(report: &ActivityReport) -> String {
-    let service = match report.activity.service.as_str() {
-        "" => String::new(),
-        service => format!(" for {service}"),
+/// Returns the route's requests of the last minute for one service.
+pub(super) fn requests(report: &ActivityReport) -> RecentRequests {
+    let subject = match report.activity.service.as_str() {
+        "" => "requests".to_owned(),
+        service => format!("requests for {service}"),
     };
-    let Counts { attempts, failures } = report.minute;
-    let noun = if attempts == 1 { "request" } else { "requests" };
-    let counts = format!("{failures} of {attempts} {noun}{service} failed in the last minute");
-    match &report.last_failure {
-        None => counts,
-        Some(last) => {
-            let age_s = Duration::from_millis(last.age_ms).as_secs();
-            format!("{counts}; the latest {age_s}s ago: {}", last.failure.error)
-        }
-    }
+    RecentRequests::of_activity(subject, report)
+}
+
+/// Describes those requests and their last failure in one line.
+pub(super) fn describe(report: &ActivityReport) -> String {
+    requests(report).to_line()
 }
 
 /// Sums up the requests of the last minute for a table, such as `204` or `204 (3 failed)`.

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_observations::{EXIT_FAILING, describe_failed_step, format_probe, format_requests};
 use tribune_outcomes::ActivityReport;
+use tribune_outcomes::probe::ProbeStep;
 use tribune_routes::explain::Outcome;
 use tribune_routes::inquiry::ALL_URL_PATH;
 use tribune_routes::report::{URL_PATH, UrlReport};
 
 use super::front_doors::{FrontDoors, NODE_FLAG, Request, STATUS_FLAG, site_text};
-use super::probe::{Probe, ProbeStep};
+use super::probe::Probe;
 use super::routes::certificate;
 use super::traffic;
 
@@ -43,7 +45,8 @@ datacenter. To ask a separate `{program} lb` process without an agent, pass its
     $ {program} why url -status-addr=127.0.0.1:9090 tcp://example.org:5432
 
 The command exits with 1 if the request would be refused, if there is no valid
-certificate, route or instance for it, or if real requests or the probe fail.
+certificate, route or instance for it. It exits with 2 if the probe fails, or
+if real requests fail although they should work.
 ",
     flags: &[
         Flag::text("client", "The IP address of the client."),
@@ -115,10 +118,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     show(console, as_json, &results, |results| {
         results.iter().map(text).collect::<Vec<_>>().join("\n")
     });
-    if works(&results) {
-        Ok(())
-    } else {
-        Err(Failure::code(1))
+    match exit_code(&results) {
+        0 => Ok(()),
+        code => Err(Failure::code(code)),
     }
 }
 
@@ -133,20 +135,28 @@ struct UrlResult {
 }
 
 impl UrlResult {
-    fn failed_step(&self) -> Option<&ProbeStep> {
-        self.probe.iter().find(|step| step.is_failed)
+    fn has_probe_failed(&self) -> bool {
+        self.probe.iter().any(ProbeStep::has_failed)
     }
 
     fn is_seen_to_fail(&self) -> bool {
         let mut traffic = self.report.traffic().iter();
-        self.failed_step().is_some() || traffic.any(ActivityReport::is_failing)
+        self.has_probe_failed() || traffic.any(ActivityReport::is_failing)
     }
 }
 
-/// True if some front door should serve the request, and none that should is seen to fail.
-fn works(results: &[UrlResult]) -> bool {
+/// Judges the front doors that should serve the request. The others count only if there is none.
+fn exit_code(results: &[UrlResult]) -> u8 {
     let serving = || results.iter().filter(|result| is_served(&result.report));
-    serving().next().is_some() && !serving().any(UrlResult::is_seen_to_fail)
+    if serving().any(UrlResult::is_seen_to_fail) {
+        EXIT_FAILING
+    } else if serving().next().is_some() {
+        0
+    } else if results.iter().any(UrlResult::has_probe_failed) {
+        EXIT_FAILING
+    } else {
+        EXIT_NOT_SERVED
+    }
 }
 
 /// True if the request would reach an instance, or get a redirect or a fixed response.
@@ -167,9 +177,8 @@ fn result_text(result: &UrlResult) -> String {
     if !is_served(&result.report) {
         return expected;
     }
-    if let Some(ProbeStep { step, .. }) = result.failed_step() {
-        let step = step.name();
-        return format!("the probe fails at the step \"{step}\" (expected: {expected})");
+    if let Some(failure) = describe_failed_step(&result.probe) {
+        return format!("the probe {failure} (expected: {expected})");
     }
     let traffic = result.report.traffic();
     let has_only_failures = |counted: &ActivityReport| {
@@ -203,23 +212,23 @@ fn expected_text(report: &UrlReport) -> String {
     }
 }
 
-/// Formats a report as lines, each with a label and a value.
+/// Formats the explanation, followed by the recent requests and the probe.
 fn text(result: &UrlResult) -> String {
+    let mut paragraphs = vec![explanation_text(result)];
+    let counted = result.report.traffic().iter();
+    let requests: Vec<_> = counted.map(traffic::requests).collect();
+    paragraphs.extend(format_requests(&requests));
+    if !result.probe.is_empty() {
+        paragraphs.push(format_probe("this machine", &result.probe));
+    }
+    paragraphs.join("\n")
+}
+
+/// Formats a report as lines, each with a label and a value.
+fn explanation_text(result: &UrlResult) -> String {
     let report = &result.report;
     let explanation = &report.explanation;
     let mut rows = vec![("Result", result_text(result))];
-    for counted in report.traffic() {
-        rows.push(("Traffic", traffic::describe(counted)));
-    }
-    for ProbeStep {
-        step,
-        is_failed,
-        detail,
-    } in &result.probe
-    {
-        let verdict = if *is_failed { "failed" } else { "ok" };
-        rows.push(("Probe", format!("{} {verdict}: {detail}", step.name())));
-    }
     rows.extend(site_text(&report.site).map(|site| ("Node", site)));
     let listener = format!("{} at {}", explanation.listener, report.listen);
     rows.push(("Listener", listener));
@@ -263,6 +272,9 @@ fn text(result: &UrlResult) -> String {
     block(&rows)
 }
 
+/// The exit code if no front door would serve the request.
+const EXIT_NOT_SERVED: u8 = 1;
+
 /// How long `why url` keeps asking while the load balancer is still loading the instances of the
 /// service behind the URL. A real request would wait equally long for those instances.
 const PENDING_TIME_MAX: Duration = Duration::from_secs(5);
@@ -271,6 +283,7 @@ const PENDING_PAUSE: Duration = Duration::from_millis(50);
 #[cfg(test)]
 mod tests {
     use tribune_api::balancing::{BalancedInstance, BalancedService};
+    use tribune_outcomes::probe::Stage;
 
     use super::*;
 
@@ -292,7 +305,27 @@ mod tests {
             ..ActivityReport::default()
         });
         assert!(text(&result).contains("real requests are failing"));
-        assert!(!works(&[result]));
+        assert_eq!(exit_code(&[result]), EXIT_FAILING);
+    }
+
+    #[test]
+    fn a_failed_probe_exits_with_2_unless_another_front_door_serves_the_request() {
+        let result = |outcome, probe: &[ProbeStep]| {
+            let mut result = UrlResult::default();
+            result.report.explanation.outcome = outcome;
+            result.probe = probe.to_vec();
+            result
+        };
+        let failed = [ProbeStep::failed(Stage::Route, "404 Not Found")];
+        assert_eq!(exit_code(&[]), 1);
+        assert_eq!(exit_code(&[result(Outcome::NoRoute, &[])]), 1);
+        assert_eq!(exit_code(&[result(Outcome::NoRoute, &failed)]), 2);
+        assert_eq!(exit_code(&[result(Outcome::Redirect, &failed)]), 2);
+        let two_front_doors = [
+            result(Outcome::NoRoute, &failed),
+            result(Outcome::Redirect, &[]),
+        ];
+        assert_eq!(exit_code(&two_front_doors), 0);
     }
 
     #[test]

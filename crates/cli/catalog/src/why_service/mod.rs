@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, shell_word, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_observations::{EXIT_FAILING, format_probe};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
 use tribune_client::api::messages::{
@@ -21,9 +22,10 @@ use tribune_client::api::why::{
     Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
 };
 use tribune_client::raw;
+use tribune_outcomes::probe::ProbeStep;
 use tribune_outcomes::{ServiceObservations, StaleInstance};
 
-use self::observations::{format_probe, format_requests};
+use self::observations::format_activity;
 
 pub const COMMAND: Command = Command {
     name: "why",
@@ -81,7 +83,6 @@ data. The command exits with 2 if a step fails. The probe needs agent:read.
 const TTL: &str = "ttl";
 
 const ROUTE: &str = "/v1/agent/why/service/";
-const EXIT_PROBE_FAILED: u8 = 2;
 
 /// The response of the agent. An older agent sends no observations.
 #[derive(Serialize, Deserialize)]
@@ -117,16 +118,21 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     });
 
     let Explanation { why, observations } = explanation;
+    let has_probe_failed = observations.probe.iter().any(ProbeStep::has_failed);
     if !why.known {
-        return Err(unknown_service(name, &why));
+        let mut failure = unknown_service(name, &why);
+        if has_probe_failed {
+            failure.code = EXIT_FAILING;
+        }
+        return Err(failure);
+    }
+    if has_probe_failed {
+        return Err(Failure::code(EXIT_FAILING));
     }
     if wants_probe && observations.probe.is_empty() {
         return Err(Failure::text(
             "The agent runs an older version, which cannot send a probe. Ask an upgraded agent",
         ));
-    }
-    if observations.probe.iter().any(|step| step.failure.is_some()) {
-        return Err(Failure::code(EXIT_PROBE_FAILED));
     }
     Ok(())
 }
@@ -181,9 +187,9 @@ fn format_explanation(explanation: &Explanation, datacenter: Option<&str>) -> St
             .copied();
         blocks.push(format_instance(instance, stale, &balancers, datacenter));
     }
-    blocks.extend(observations.activity.as_ref().and_then(format_requests));
+    blocks.extend(observations.activity.as_ref().and_then(format_activity));
     if !observations.probe.is_empty() {
-        blocks.push(format_probe(&observations.probe));
+        blocks.push(format_probe("the agent's machine", &observations.probe));
     }
     blocks.join("\n")
 }

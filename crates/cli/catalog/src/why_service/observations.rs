@@ -1,54 +1,33 @@
-//! Formats what has really happened to a service: its recent requests, and the steps of a probe.
+//! Selects the recent requests to a service from the reports of agents and load balancers.
 
-use std::time::Duration;
-
-use tribune_client::api::duration::GoDuration;
-use tribune_outcomes::{ActivityList, ActivityReport, KnownReport, Part, ProbeStep, ReporterKind};
-
-use super::{escaped_lines, rounded};
-
-/// Limits the activities that are printed, because thousands of agents may report the same failure.
-const ACTIVITIES_MAX: usize = 20;
+use tribune_cli_observations::{RecentRequests, format_requests};
+use tribune_outcomes::{ActivityList, ActivityReport, KnownReport, Part, ReporterKind};
 
 /// Formats the requests to the service, those that fail first. Returns `None` if there were none.
-pub(super) fn format_requests(list: &ActivityList) -> Option<String> {
-    let mut failing = Vec::new();
+pub(super) fn format_activity(list: &ActivityList) -> Option<String> {
+    let mut rows = Vec::new();
     let mut working = Vec::new();
     for known in &list.reports {
         for row in &known.report.activities {
-            let Some(lines) = request_lines(known, row) else {
-                continue;
-            };
             if row.is_failing() {
-                failing.push(lines);
+                rows.extend(requests_of(known, row));
             } else {
-                working.push(lines);
+                working.extend(requests_of(known, row));
             }
         }
     }
-    let count = failing.len() + working.len();
-    if count == 0 {
-        return None;
-    }
+    rows.append(&mut working);
 
-    let mut lines = vec!["Requests in the last minute".to_owned()];
-    let shown = failing.into_iter().chain(working).take(ACTIVITIES_MAX);
-    lines.extend(shown.flatten());
-    if count > ACTIVITIES_MAX {
-        let rest = count - ACTIVITIES_MAX;
-        lines.push(format!("  and {rest} more; -format=json lists them all"));
-    }
     let limitation = if list.is_complete {
         "Other agents report DNS lookups and mesh calls only while they keep failing."
     } else {
         "The reports of other agents and load balancers may be missing."
     };
-    lines.push(format!("  {limitation}"));
-    Some(escaped_lines(&lines))
+    Some(format!("{}  {limitation}\n", format_requests(&rows)?))
 }
 
-/// Formats one activity. Returns `None` if it is not about the requests of clients.
-fn request_lines(known: &KnownReport, row: &ActivityReport) -> Option<Vec<String>> {
+/// Returns `None` if the activity is not about the requests of clients.
+fn requests_of(known: &KnownReport, row: &ActivityReport) -> Option<RecentRequests> {
     let name = &row.activity.name;
     let requests = match row.activity.part {
         Part::Dns => "DNS lookups".to_owned(),
@@ -61,36 +40,8 @@ fn request_lines(known: &KnownReport, row: &ActivityReport) -> Option<Vec<String
         ReporterKind::Agent => &reporter.node,
         ReporterKind::Balancer | ReporterKind::Other => &reporter.id,
     };
-    let age = |age_ms: u64| {
-        let age = Duration::from_millis(age_ms.saturating_add(known.age_ms));
-        rounded(GoDuration::from(age))
-    };
-
-    let failures = row.minute.failures;
-    let attempts = row.minute.attempts;
-    let mut summary = format!("  {requests} on {place}: {failures} of {attempts} failed");
-    if known.is_silent {
-        summary += &format!("; its last report is {} old", age(0));
-    } else if let Some(failing) = row.failing {
-        summary += &format!("; failing for {}", age(failing.age_ms));
-    }
-    let mut lines = vec![summary];
-    if let Some(last) = &row.last_failure {
-        let error = &last.failure.error;
-        lines.push(format!("    last error, {} ago: {error}", age(last.age_ms)));
-    }
-    Some(lines)
-}
-
-pub(super) fn format_probe(steps: &[ProbeStep]) -> String {
-    let mut lines = vec!["Probe from the agent's machine".to_owned()];
-    for step in steps {
-        lines.push(match &step.failure {
-            None => format!("  ok      {}: {}", step.action, step.result),
-            Some(failure) => format!("  FAILED  {}: {}", step.action, failure.error),
-        });
-    }
-    escaped_lines(&lines)
+    let subject = format!("{requests} on {place}");
+    Some(RecentRequests::of_report(subject, known, row))
 }
 
 #[cfg(test)]
@@ -107,15 +58,15 @@ mod tests {
                  "Minute": {"Attempts": 204, "Failures": 204}, "Failing": {"AgeMs": 29000},
                  "LastFailure": {"AgeMs": 1000, "Failure": {"Error": "refused\nok"}}}]}}]}"#;
         let list = ActivityList::from_json(json.as_bytes()).unwrap();
-        let text = format_requests(&list).unwrap();
+        let text = format_activity(&list).unwrap();
         let expected = [
-            "Requests in the last minute",
+            "Requests in the last minute:",
             "  route shop on c1: 204 of 204 failed; failing for 30s",
             r"    last error, 2s ago: refused\nok",
             "  DNS lookups on c1: 0 of 9 failed",
             "  The reports of other agents and load balancers may be missing.",
         ];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
-        assert_eq!(format_requests(&ActivityList::default()), None);
+        assert_eq!(format_activity(&ActivityList::default()), None);
     }
 }

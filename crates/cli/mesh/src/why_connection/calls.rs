@@ -7,9 +7,10 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use tribune_cli_observations::RecentRequests;
 use tribune_mesh_model::traffic::{Traffic, TrafficPair};
 use tribune_mesh_rules::intention::Call;
-use tribune_outcomes::{ActivityList, ActivityReport, Cause, Counts, LastFailure, Part};
+use tribune_outcomes::{ActivityList, ActivityReport, Cause, Counts, Failure, LastFailure, Part};
 
 use super::catalog::Catalog;
 use super::proxies::{ProxyTarget, SourceProxies};
@@ -47,7 +48,7 @@ pub(super) struct CallsRow {
     ends_with_failure: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<Cause>,
-    /// The error of the last failure.
+    /// The error of the last failure, unless the token may not read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,7 +99,7 @@ impl ObservedCalls {
         let from_agents: Vec<CallsRow> = reported_calls(activities, call)
             .filter(|(_, calls)| calls.is_failing())
             .map(|(node, calls)| CallsRow::of_agent(node, calls))
-            .filter(|new| rows.iter().all(|row| row.error != new.error))
+            .filter(|new| new.error.is_none() || rows.iter().all(|row| row.error != new.error))
             .take(AGENT_ROWS_MAX)
             .collect();
         rows.extend(from_agents);
@@ -122,9 +123,7 @@ impl ObservedCalls {
     /// The step "calls", which fails if the real calls do, whatever the other steps have found.
     pub fn check(&self) -> Finding {
         match self.rows.iter().find(|row| row.is_failing) {
-            Some(row) => {
-                Finding::Broken(format!("real calls to {}: {}", row.target, row.summary()))
-            }
+            Some(row) => Finding::Broken(row.requests().to_line()),
             None => Finding::Nothing,
         }
     }
@@ -214,49 +213,33 @@ impl CallsRow {
             attempts: counts.attempts,
             failures: counts.failures,
             reason: last_failure.map(|last| last.failure.cause.clone()),
-            error: last_failure.map(|last| last.failure.error.clone()),
+            error: last_failure
+                .map(|last| last.failure.error.clone())
+                .filter(|error| !error.is_empty()),
             error_age_ms: last_failure.map(|last| last.age_ms),
             ..CallsRow::default()
         }
     }
 
-    pub fn cells(&self) -> Vec<String> {
-        let port = self.port.map(|port| format!(", port {port}"));
-        let path = format!(
-            "{}{}, to {}:",
-            self.observer,
-            port.unwrap_or_default(),
-            self.target
-        );
-        vec![path, self.summary()]
-    }
-
-    /// Gives the numbers and the last error, such as `3 of 5 failed, the last 2 s ago: ...`.
-    fn summary(&self) -> String {
-        let CallsRow {
-            attempts,
-            failures,
-            denied,
-            ..
-        } = *self;
-        let mut counts = Vec::new();
-        if denied > 0 {
-            counts.push(format!("{denied} denied by an intention"));
+    pub fn requests(&self) -> RecentRequests {
+        let port = self.port.map(|port| format!(", port {port},"));
+        let port = port.unwrap_or_default();
+        let has_failure = self.reason.is_some() || self.error.is_some();
+        let last_failure = has_failure.then(|| Failure {
+            cause: self.reason.clone().unwrap_or_default(),
+            error: self.error.clone().unwrap_or_default(),
+        });
+        RecentRequests {
+            subject: format!("calls from {}{port} to {}", self.observer, self.target),
+            counts: Counts {
+                attempts: self.attempts,
+                failures: self.failures,
+            },
+            denied: self.denied,
+            last_failure,
+            last_failure_age_ms: self.error_age_ms,
+            ..RecentRequests::default()
         }
-        if failures > 0 {
-            counts.push(format!("{failures} of {attempts} failed"));
-        } else if attempts > 0 {
-            // The source's proxy cannot tell a denial from an answer, so this claims no success.
-            counts.push(format!("{attempts} arrived"));
-        }
-        let mut text = counts.join(", ");
-        if let Some(age_ms) = self.error_age_ms {
-            text += &format!(", the last {} s ago", age_ms / 1000);
-        }
-        if let Some(error) = &self.error {
-            text += &format!(": {error}");
-        }
-        text
     }
 }
 
@@ -301,6 +284,21 @@ mod tests {
             troubled_nodes(&ActivityList::from_json(list.as_bytes()).unwrap(), call).len()
         };
         assert_eq!([false, true].map(troubled), [1, 0]);
+    }
+
+    #[test]
+    fn a_hidden_error_is_left_out_of_the_json_and_replaced_in_the_text() {
+        let calls = ActivityReport {
+            last_failure: Some(LastFailure {
+                failure: Failure::new(Cause::ConnectionRefused, &""),
+                age_ms: 0,
+            }),
+            ..ActivityReport::default()
+        };
+        let row = CallsRow::of_agent("n1", &calls);
+        assert_eq!(row.error, None);
+        let line = row.requests().to_line();
+        assert!(line.contains("ago: the connection is refused ("), "{line}");
     }
 
     #[test]

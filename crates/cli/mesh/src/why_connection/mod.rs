@@ -20,6 +20,7 @@ mod step;
 use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_observations::EXIT_FAILING;
 use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::proxy_plan::CallPath;
 
@@ -64,9 +65,6 @@ make the call, since one with mesh_service set to SOURCE needs no sidecar.
     ..Command::FOR_SERVERS
 };
 
-/// The exit code if a step has found a fault.
-const EXIT_BROKEN: u8 = 2;
-
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [source, destination] = &*flags.words else {
         return Err(Failure::with_usage("Name the source and the destination"));
@@ -82,7 +80,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let text = report.to_text(&verdict);
     show(console, as_json, &serde_json::json!(report), |_| text);
     if report.is_broken() {
-        Err(Failure::code(EXIT_BROKEN))
+        Err(Failure::code(EXIT_FAILING))
     } else {
         Ok(())
     }

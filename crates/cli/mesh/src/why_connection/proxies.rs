@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::{Failure, failed};
-use tribune_mesh_model::inspection::{
-    Contact, Inspection, ProbeStep, StepResult, TargetState, UpstreamState,
-};
+use tribune_cli_observations::describe_failed_step;
+use tribune_mesh_model::inspection::{Contact, Inspection, TargetState, UpstreamState};
 use tribune_mesh_model::plan::Target;
 use tribune_mesh_rules::intention::Call;
+use tribune_outcomes::probe::{ProbeStep, StepResult};
 
 use super::catalog::{Catalog, proxy_name};
 use super::source;
@@ -137,19 +137,16 @@ impl SourceProxies {
     pub fn check_probes(&self) -> Finding {
         let probes = self.probes();
         for probe in &probes {
-            if let Some(step) = probe.first_step_with(StepResult::Failed) {
-                let stage = step.stage.name();
-                let why = format!("{} fails at {stage}: {}", probe.path(), step.detail);
-                return Finding::Broken(why);
+            if let Some(failure) = describe_failed_step(&probe.steps) {
+                return Finding::Broken(format!("the probe from {}, {failure}", probe.path()));
             }
         }
         if probes.is_empty() {
             return Finding::Nothing;
         }
-        let mut untested = probes
-            .iter()
-            .filter_map(|probe| probe.first_step_with(StepResult::NotTested));
-        Finding::Passed(match untested.next() {
+        let mut steps = probes.iter().flat_map(|probe| &probe.steps);
+        let untested = steps.find(|step| step.result == StepResult::NotTested);
+        Finding::Passed(match untested {
             Some(step) => format!("got as far as TLS, because {}", step.detail),
             None => "reached the application".to_owned(),
         })
@@ -276,10 +273,6 @@ impl Probe {
     /// Names both ends, such as `web-proxy on n1, port 9191, to db in dc1`.
     pub fn path(&self) -> String {
         format!("{}, port {}, to {}", self.proxy, self.port, self.target)
-    }
-
-    fn first_step_with(&self, result: StepResult) -> Option<&ProbeStep> {
-        self.steps.iter().find(|step| step.result == result)
     }
 }
 

@@ -4,7 +4,7 @@
 use serde::Serialize;
 use tribune_api::visible;
 use tribune_cli_base::output::table;
-use tribune_mesh_model::inspection::{ProbeStep, StepResult};
+use tribune_cli_observations::{format_probe, format_requests};
 
 use super::calls::CallsRow;
 use super::proxies::Probe;
@@ -112,13 +112,10 @@ impl Report {
         let line = |text: &str| format!("{}\n", visible::line(text));
         let step_rows: Vec<_> = self.steps.iter().map(Step::cells).collect();
         let mut paragraphs = vec![table(&step_rows)];
-        if !self.calls.is_empty() {
-            let rows: Vec<_> = self.calls.iter().map(CallsRow::cells).collect();
-            paragraphs.push(line("Real calls in the last minute:") + &table(&rows));
-        }
+        let requests: Vec<_> = self.calls.iter().map(CallsRow::requests).collect();
+        paragraphs.extend(format_requests(&requests));
         for probe in &self.probes {
-            let rows: Vec<_> = probe.steps.iter().map(probe_cells).collect();
-            paragraphs.push(line(&format!("Probe from {}:", probe.path())) + &table(&rows));
+            paragraphs.push(format_probe(&probe.path(), &probe.steps));
         }
         paragraphs.extend(self.hint.as_deref().map(line));
         paragraphs.push(line(verdict));
@@ -135,17 +132,4 @@ impl Step {
         let status = if self.is_ok { "ok" } else { "FAILED" };
         vec![name, status.to_owned(), self.detail.clone()]
     }
-}
-
-fn probe_cells(step: &ProbeStep) -> Vec<String> {
-    let status = match step.result {
-        StepResult::Passed => "ok",
-        StepResult::Failed => "FAILED",
-        StepResult::NotTested => "not tested",
-    };
-    vec![
-        format!("{}:", step.stage.name()),
-        status.to_owned(),
-        step.detail.clone(),
-    ]
 }

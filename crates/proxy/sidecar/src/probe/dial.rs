@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
-use tribune_mesh_model::inspection::{ProbeStep, Stage};
+use tribune_outcomes::probe::{ProbeStep, Stage};
 
 pub(super) type TlsStream = tokio_rustls::client::TlsStream<TcpStream>;
 

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tribune_balancer::proxy::{Refusal, http_protocols};
 use tribune_base::task::spawn_blocking;
-use tribune_mesh_model::inspection::{ProbeStep, Stage, StepResult};
+use tribune_outcomes::probe::{ProbeStep, Stage};
 
 use self::dial::{Dial, TlsStream, tls_failure};
 use crate::backends::{Planned, balancer_settings};
@@ -81,10 +81,7 @@ async fn run(
 /// Waits for the probes of several instances. Returns the steps of one that has failed, or else of
 /// any one.
 async fn worst_of(probes: JoinSet<Vec<ProbeStep>>) -> Vec<ProbeStep> {
-    let has_failed = |steps: &Vec<ProbeStep>| {
-        let mut results = steps.iter().map(|step| step.result);
-        results.any(|result| result == StepResult::Failed)
-    };
+    let has_failed = |steps: &Vec<ProbeStep>| steps.iter().any(ProbeStep::has_failed);
     let all = probes.join_all().await;
     all.into_iter().max_by_key(has_failed).unwrap_or_default()
 }

@@ -19,7 +19,7 @@ use tribune_balancer::proxy::router::{
     ClientAddress, Decision, Dispatch, Handler, MaybePending, ProxyMode,
 };
 use tribune_balancer::proxy::{Refusal, Reply};
-use tribune_mesh_model::inspection::{ProbeStep, Stage, StepResult};
+use tribune_outcomes::probe::{ProbeStep, Stage};
 
 use super::dial::Dial;
 use super::{PROBE_TIME_MAX, PROTOCOL, SERVER_NAME_END, instance_addresses, worst_of};
@@ -145,7 +145,7 @@ impl Responder {
             }
         });
         match worst_of(probes.collect()).await.pop() {
-            Some(step) if step.result == StepResult::Failed => {
+            Some(step) if step.has_failed() => {
                 let detail = format!("the destination's proxy says: {}", step.detail);
                 ProbeStep::failed(Stage::Application, detail)
             }

@@ -71,7 +71,7 @@ fn the_probe_shows_the_step_that_fails() {
 
     probe(
         2,
-        &format!("FAILED  look up web.service.consul at {}", command.dns()),
+        &format!("dns:  FAILED  web.service.consul at {}", command.dns()),
     );
     eventually(
         http,
@@ -80,11 +80,11 @@ fn the_probe_shows_the_step_that_fails() {
         "/v1/agent/token/dns",
         r#"{"Token": "root"}"#,
     );
-    probe(0, &format!("ok      connect to {address}: connected"));
+    probe(0, &format!("tcp:  ok  connected to {address}"));
     drop(listener);
     probe(
         2,
-        &format!("FAILED  connect to {address}: Connection refused"),
+        &format!("tcp:  FAILED  cannot connect to {address}: Connection refused"),
     );
     assert_eq!(why(http, "root", &[]).0, Some(0));
 

@@ -56,10 +56,10 @@ fn a_wrong_port_behind_a_front_door_is_explained_on_another_node() {
 
     let at = format!("-http-addr={}", server.http);
     for (path, expected_code, expected) in [
-        ("shop", 1, "instance failed: 503"),
-        ("shop", 1, "requests for shop failed"),
-        ("blog", 1, "route failed: 503"),
-        ("web", 0, "instance ok: 200"),
+        ("shop", 2, "instance:    FAILED  503"),
+        ("shop", 2, "requests for shop: "),
+        ("blog", 2, "route:  FAILED  503"),
+        ("web", 0, "instance:    ok  200"),
     ] {
         let (code, why) = run(&["why", "url", &at, "-try", &format!("http://t/{path}")]);
         assert!(

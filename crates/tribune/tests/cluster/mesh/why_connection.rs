@@ -80,7 +80,10 @@ fn calls_that_fail_behind_a_gateway_are_broken_although_every_step_passes() {
         "{text}"
     );
     let text = cli(at, "why connection", "-try web legacy").unwrap_err();
-    assert!(text.contains("fails at application"), "{text}");
+    assert!(
+        text.contains(r#"fails at the step "application""#),
+        "{text}"
+    );
 }
 
 #[test]

@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tribune_dns::probe::{LookupError, Target, look_up};
+use tribune_api::address::host_and_port;
+use tribune_dns::probe::{Target, look_up};
 use tribune_http_api::Api;
 use tribune_ordering::Order as _;
-use tribune_outcomes::{Cause, Failure, ProbeStep};
-use tribune_reporting::cause_of_io;
+use tribune_outcomes::probe::{ProbeStep, Stage};
 
 /// Limits the connections of one probe. DNS shuffles its answer, so these are a random sample.
 const CONNECTIONS_MAX: usize = 10;
@@ -25,24 +25,24 @@ pub(super) async fn run(api: &Api, service: &str, tag: Option<&str>) -> Vec<Prob
     let name = dns_name(api, service, tag);
     let node = &api.config.node.name;
     if api.config.network.dns.is_empty() {
-        let error = "this agent has no DNS port; ask an agent that sets ports.dns";
-        let failure = Failure::new(Cause::Unknown, &error);
-        return vec![step(format!("look up {name} on {node}"), Err(failure))];
+        let detail = format!("{node} has no DNS port; ask an agent that sets ports.dns");
+        return vec![ProbeStep::failed(Stage::Dns, detail)];
     }
 
     let mut steps = Vec::new();
     let mut targets = Vec::new();
     for listener in &api.config.network.dns {
         let server = reachable_address(*listener);
-        let action = format!("look up {name} at {server} on {node}");
+        let lookup = format!("{name} at {server} on {node}");
         match look_up(server, &name).await {
             Ok(found) => targets = found,
             Err(error) => {
-                steps.push(step(action, Err(failure_of_lookup(&error))));
+                steps.push(ProbeStep::failed(Stage::Dns, format!("{lookup}: {error}")));
                 return steps;
             }
         }
-        steps.push(step(action, Ok(describe_answer(targets.len()))));
+        let detail = format!("{lookup}: {}", describe_answer(targets.len()));
+        steps.push(ProbeStep::passed(Stage::Dns, detail));
     }
 
     targets.truncate(CONNECTIONS_MAX);
@@ -73,17 +73,6 @@ fn reachable_address(mut listener: SocketAddr) -> SocketAddr {
     listener
 }
 
-fn failure_of_lookup(error: &LookupError) -> Failure {
-    let cause = match error {
-        LookupError::NoAnswer(error) => cause_of_io(error),
-        LookupError::NoSuchName | LookupError::NoRecords => Cause::NoInstance,
-        LookupError::InvalidName | LookupError::ServerFailure | LookupError::OtherCode(_) => {
-            Cause::Unknown
-        }
-    };
-    Failure::new(cause, error)
-}
-
 fn describe_answer(instances: usize) -> String {
     match instances {
         1 => "1 instance".to_owned(),
@@ -94,36 +83,18 @@ fn describe_answer(instances: usize) -> String {
 
 async fn connect(target: &Target) -> ProbeStep {
     let Target { host, port } = target;
-    let action = if host.contains(':') {
-        format!("connect to [{host}]:{port}")
-    } else {
-        format!("connect to {host}:{port}")
-    };
     if *port == 0 {
-        return step(
-            action,
-            Ok("skipped, because the instance has no port".to_owned()),
-        );
+        return ProbeStep::not_tested(Stage::Tcp, format!("the instance at {host} has no port"));
     }
+    let address = host_and_port(host, port);
     let connecting = timeout(CONNECT_TIME_MAX, TcpStream::connect((host.as_str(), *port)));
     let connected = connecting
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let outcome = match connected {
-        Ok(_) => Ok("connected".to_owned()),
-        Err(error) => Err(Failure::new(cause_of_io(&error), &error)),
-    };
-    step(action, outcome)
-}
-
-fn step(action: String, outcome: Result<String, Failure>) -> ProbeStep {
-    let (result, failure) = match outcome {
-        Ok(result) => (result, None),
-        Err(failure) => (String::new(), Some(failure)),
-    };
-    ProbeStep {
-        action,
-        result,
-        failure,
+    match connected {
+        Ok(_) => ProbeStep::passed(Stage::Tcp, format!("connected to {address}")),
+        Err(error) => {
+            ProbeStep::failed(Stage::Tcp, format!("cannot connect to {address}: {error}"))
+        }
     }
 }
