@@ -1,8 +1,8 @@
 // The search box: services, instances, nodes, keys and sessions, also by what people paste.
 import { send } from './api.js';
 import { html, useEffect, useRef, useState } from './lib.js';
-import { failure, state } from './parts/basics.js';
-import { checkedState, withUnchecked } from './parts/checked.js';
+import { failure } from './parts/basics.js';
+import { checkedState, withCoverage } from './parts/checked.js';
 import { may } from './permissions.js';
 import {
   checkLink,
@@ -46,9 +46,7 @@ async function find(typed, signal) {
     /** @type {Page<any>} */
     const page = await get(`list/${kind}${query({ search, fold, limit: EACH_MAX, stale: 1 })}`);
     const rows =
-      kind === 'keys' || kind === 'checks'
-        ? page.Rows
-        : await withUnchecked(kind, page.Rows, { search, fold });
+      kind === 'keys' ? page.Rows : await withCoverage(kind, page.Rows, { search, fold });
     const more = {
       kind: '',
       name: t('All {n} matches', { n: page.Total }),
@@ -101,7 +99,7 @@ async function find(typed, signal) {
         name: it.CheckID,
         href: checkLink(it),
         note: it.Output,
-        status: state(it.Status),
+        status: checkedState(it),
       }),
       whole,
     ),

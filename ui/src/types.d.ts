@@ -120,6 +120,7 @@ type Datacenter = {
   AliveServers: number;
   RoundTripMs: number | null;
   Error: string;
+  ErrorCode?: 'no-answer' | 'name-conflict' | 'earlier-version' | 'agent-cut-off';
   Report: {
     HasLeader: boolean;
     Primary: string;
@@ -181,6 +182,8 @@ type KeyVersion = {
   Time: string | null;
   Author: string;
   Reason: string;
+  /** Absent for an undo with a reason of its own. */
+  IsUndo?: boolean;
   Deleted: boolean;
   Missing: boolean;
   Flags: string;

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 
-import { startDatacenters, until } from './agents.js';
+import { Agent, startDatacenters, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const [browser, [east, west]] = await Promise.all([launch(), startDatacenters(['east', 'west'])]);
@@ -127,6 +127,42 @@ test('a check that has not run yet has not failed, unlike one that is silently c
   await page.locator('.instance > .state.critical').waitFor();
   await page.settle();
   assert.equal(await page.getByText('not run yet').count(), 0);
+});
+
+test('checks that have not run yet are not failures in the search, the lists or the tiles', async (t) => {
+  const at = await Agent.start('deploying');
+  t.after(() => at.kill());
+  await at.ready();
+  const Check = { TTL: '1h', Notes: 'The application reports every minute.' };
+  for (const ID of ['new-1', 'new-2'])
+    await at.put('agent/service/register', { Name: 'deployed', ID, Check });
+  await until('the catalog has both', async () => (await at.get('health/checks/deployed'))[1]);
+  const page = await open(browser, at, 'dc1/services');
+  t.after(() => page.release());
+  const row = page.getByRole('row').filter({ hasText: 'deployed' });
+  await assertState(row, 'not run yet');
+  assert.equal(await row.locator('.critical').count(), 0);
+
+  await page.navigate('dc1/now');
+  const tile = page.locator('.tiles li', { hasText: 'Services' });
+  await tile.getByText('0 failing').waitFor();
+  const search = page.getByRole('combobox', { name: 'Search services' });
+  const found = page.locator('#found');
+  // The first finds the service and its instances, and the second an instance and its check.
+  for (const [text, last] of [
+    ['deployed', 'new-2'],
+    ['new-1', 'service:new-1'],
+  ]) {
+    await search.fill(text);
+    await found.getByText(last, { exact: true }).waitFor();
+    const states = await found.locator('.state').allInnerTexts();
+    assert.deepEqual([...new Set(states.map((state) => state.trim()))], ['not run yet'], text);
+  }
+
+  await at.put('agent/check/fail/service:new-2?note=broken');
+  await tile.getByText('1 failing').waitFor();
+  await search.fill('new-2');
+  await found.locator('.state.critical').first().waitFor();
 });
 
 test('a node turns green with its first check, and not while that is unknown', async (t) => {

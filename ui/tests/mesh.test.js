@@ -177,7 +177,7 @@ async function tabWithPairs(t, path, pairs, Services) {
   return page;
 }
 
-const FAILING = { Errors: 5, FailingSince: '2026-01-01T00:00:00Z', Cause: 'no healthy instance' };
+const FAILING = { Errors: 5, FailingSince: '2026-01-01T00:00:00Z', CauseCode: 'no-instance' };
 const PASSING = { Status: 'passing', Kind: '', IsCounted: true };
 
 test('a service in another datacenter is not the local one of that name', async (t) => {

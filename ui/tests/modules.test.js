@@ -4,7 +4,6 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { test } from 'node:test';
 
 import { hunks, merge } from '../src/keys/diff.js';
-import { MESSAGES } from '../src/messages.js';
 import { translate, valuesIn } from '../src/zh/causes/index.js';
 import chineseCauses from '../src/zh/causes/texts.js';
 import chinese from '../src/zh/index.js';
@@ -79,7 +78,7 @@ test('the UI words every kind, reason, cause and part that the program has', () 
     ['now/kinds.js', [...kinds].map(([, kind]) => kind)],
     ['now/reasons.js', codesOf(reasons, 'Reason')],
     ['now/unchecked.js', codesOf('diagnosis/src/report/unchecked.rs', 'UncheckedReason')],
-    ['service/causes.js', codesOf(reasons, 'CallFailure')],
+    ['service/causes.js', codesOf('mesh-model/src/traffic.rs', 'CallFailure')],
     ['outcomes/causes.js', codesOf('outcomes/src/cause.rs', 'Cause')],
     ['outcomes/causes.js', codesOf('outcomes/src/cause.rs', 'TokenUse')],
     ['outcomes/causes.js', codesOf('outcomes/src/activity.rs', 'Part')],
@@ -117,16 +116,6 @@ function programCode() {
     .join('')
     .replace(/\\\n\s*/g, '');
 }
-
-test('the program still has the messages by which the UI decides', () => {
-  const strings = programCode()
-    .match(/"[^"\n]*"/g)
-    .join('');
-  assert.deepEqual(
-    Object.values(MESSAGES).filter((text) => !strings.includes(text)),
-    [],
-  );
-});
 
 test('each translation has the values of its cause, whose words the program still has', () => {
   const code = programCode();

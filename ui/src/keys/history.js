@@ -2,7 +2,6 @@
 import { send } from '../api.js';
 import { html, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { MESSAGES } from '../messages.js';
 import { Head, Write, failure, refusal } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { Table, unlessHidden } from '../parts/table.js';
@@ -192,7 +191,7 @@ async function redoNote(path, [last, reverted]) {
       () => false,
     );
   return (
-    ([MESSAGES.undo, MESSAGES.undoToIndex].includes(last.Reason.replace(/(?<= )\d+$/, '')) ||
+    (last.IsUndo ||
       (last.Reason &&
         reverted &&
         last.versions.some((it) => !it.Deleted) &&

@@ -1,6 +1,5 @@
 // Reads and writes keys. Every write names the version that it replaces, so none is lost.
 import { ApiError, isPartial, send } from '../api.js';
-import { MESSAGES } from '../messages.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { t, visible } from '../text.js';
 
@@ -70,11 +69,19 @@ async function transact(changes, reason = '') {
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 409)) throw error;
     const [{ OpIndex, What }] = JSON.parse(error.body).Errors;
-    throw What.includes(MESSAGES.staleIndex)
-      ? conflict(changes[OpIndex].Key)
+    const change = changes[OpIndex];
+    throw (await isOutdated(change))
+      ? conflict(change.Key)
       : new ApiError(error.request, 409, What);
   }
 }
+
+/** True if the key no longer has the version that the change replaces. @param {KeyChange} change */
+const isOutdated = ({ Key, Index }) =>
+  read(Key, false).then(
+    ([row]) => (row?.ModifyIndex ?? 0) !== Index,
+    () => false,
+  );
 
 /** @param {string[]} [keys] */
 export const heldNote = (keys) =>

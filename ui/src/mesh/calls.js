@@ -4,7 +4,7 @@ import { Copy, note, state } from '../parts/basics.js';
 import { latestRate, shortNumber } from '../parts/rate.js';
 import { Field, paged } from '../parts/table.js';
 import { param, serviceLink } from '../route.js';
-import { causeText } from '../service/causes.js';
+import { callFailureText } from '../service/causes.js';
 import { clock, duration, number, t, user, visible } from '../text.js';
 import { isFound } from './frame.js';
 import { Graph, STATUS_OF, focusLink, fullName, healthOf, quiet, useCoverage } from './graph.js';
@@ -28,7 +28,7 @@ const focusAnchor = (name) => html`
 `;
 
 /** @param {JudgedPair} pair */
-function conditionCell({ condition, FailingSince, Cause }) {
+function conditionCell({ condition, FailingSince, CauseCode }) {
   const word = {
     failing: t('failing'),
     blocked: t('denied'),
@@ -42,7 +42,7 @@ function conditionCell({ condition, FailingSince, Cause }) {
   }[condition];
   return [
     STATUS_OF[condition] ? state(STATUS_OF[condition], word) : quiet(word),
-    note(Cause && causeText(Cause)),
+    note(CauseCode && callFailureText(CauseCode)),
     note(condition === 'doubtful' && t('no healthy instance')),
     note(condition === 'arriving' && t('no errors at the destination')),
     note(FailingSince && t('since {time}', { time: clock(FailingSince) })),

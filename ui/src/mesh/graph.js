@@ -1,7 +1,7 @@
 // Draws who calls whom. Callers are on the left of what they call.
 import { html, signal, useLayoutEffect, useMemo, useRef, useState } from '../lib.js';
 import { neutral, note, state } from '../parts/basics.js';
-import { useUnchecked } from '../parts/checked.js';
+import { useCheckCoverage } from '../parts/checked.js';
 import { nameWidth, shorten } from '../parts/drawing.js';
 import { pendingState } from '../parts/pending.js';
 import { latestRate, shortNumber } from '../parts/rate.js';
@@ -65,7 +65,7 @@ export function useCoverage(services, shown) {
     const service = services.get(Name);
     return service ? { ...service, Name } : [];
   });
-  const marked = useUnchecked('services', rows, services, { fold: true });
+  const marked = useCheckCoverage('services', rows, services, { fold: true });
   return new Map(marked?.map((row) => [row.Name, row]));
 }
 

@@ -13,7 +13,7 @@ interface MeshPair {
   P50Ms?: number;
   P99Ms?: number;
   FailingSince?: string;
-  Cause?: string;
+  CauseCode?: string;
 }
 
 interface MeshService extends CheckCoverage {

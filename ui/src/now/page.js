@@ -5,6 +5,7 @@ import { LatestChanges } from '../keys/versions.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, refusal } from '../parts/basics.js';
+import { pendingPath } from '../parts/pending.js';
 import { sum, useKeptFocus } from '../parts/table.js';
 import { may } from '../permissions.js';
 import { link } from '../route.js';
@@ -70,10 +71,17 @@ function Tiles() {
     ],
     false,
   );
+  const [pendingServices, pendingNodes] = useLive(
+    [
+      failingOf(services.data) > 0 && pendingPath('services', { fold: true }),
+      failingOf(nodes.data) > 0 && pendingPath('nodes'),
+    ],
+    false,
+  );
   return html`
     <ul class="tiles">
-      ${services.data && tile(link('services'), t('Services'), services.data.Counts)}
-      ${nodes.data && tile(link('nodes'), t('Nodes'), nodes.data.Counts)}
+      ${services.data && tile(link('services'), t('Services'), services.data, pendingServices.data)}
+      ${nodes.data && tile(link('nodes'), t('Nodes'), nodes.data, pendingNodes.data)}
       ${
         servers.data &&
         html`
@@ -97,13 +105,18 @@ function Tiles() {
   `;
 }
 
-/** None if the token may read no row. @param {string} href @param {string} title @param {Counts} counts */
-const tile = (href, title, counts) =>
-  sum(counts) > 0 &&
+/** @param {Page<unknown> | undefined} page */
+const failingOf = (page) => (page ? page.Counts.Warning + page.Counts.Critical : 0);
+
+/** None if the token may read no row. The two pages may be of different ages.
+ * @param {string} href @param {string} title @param {Page<unknown>} all
+ * @param {Page<unknown> | undefined} pending */
+const tile = (href, title, all, pending) =>
+  sum(all.Counts) > 0 &&
   html`
     <li>
       <a href=${href}>${title}</a>
-      <b>${number(sum(counts))}</b>
-      ${t('{n} failing', { n: counts.Warning + counts.Critical })}
+      <b>${number(sum(all.Counts))}</b>
+      ${t('{n} failing', { n: Math.max(0, failingOf(all) - (pending?.Total ?? 0)) })}
     </li>
   `;

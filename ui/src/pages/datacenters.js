@@ -2,7 +2,6 @@
 import { get } from '../api.js';
 import { html, useEffect, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { MESSAGES } from '../messages.js';
 import { Head, failure, note, refusal, state } from '../parts/basics.js';
 import { shorten } from '../parts/drawing.js';
 import { Table } from '../parts/table.js';
@@ -18,7 +17,7 @@ const SHAPES = { passing: '●', warning: '▲', critical: '◆' };
 const [BOX_WIDTH, BOX_HEIGHT] = [136, 76];
 
 /** @param {Datacenter} row */
-const isSilent = (row) => row.Error === MESSAGES.noServerAnswers;
+const isSilent = (row) => row.ErrorCode === 'no-answer';
 
 /** Gossip counts a server as alive for a while after it has stopped answering.
  * @param {Datacenter} row */

@@ -12,7 +12,7 @@ import {
   state,
   tagList,
 } from '../parts/basics.js';
-import { checkedState, stateOf, useUnchecked } from '../parts/checked.js';
+import { checkedState, stateOf, useCheckCoverage } from '../parts/checked.js';
 import { downloadCsv } from '../parts/download.js';
 import {
   Field,
@@ -59,23 +59,23 @@ const passingColumn = () => ({
   text: (row) => row.Instances.Passing,
   cell: ({ Instances, Unchecked, IsPending }) => [
     t('{n} of {total}', { n: Instances.Passing, total: sum(Instances) }),
-    share(Instances, Unchecked ?? Instances.Passing, Number(!!IsPending)),
+    share(Instances, Unchecked ?? Instances.Passing, IsPending ? Instances.Critical : 0),
   ],
 });
 
 /** An optional column is shown only if a row has a text for it.
  * @template Row @typedef {Column<Row> & {isOptional?: boolean}} ListColumn */
 
-/** @returns {ListColumn<Service>} */
+/** @returns {ListColumn<Service & CheckCoverage>} */
 const sidecarsColumn = () => ({
   isOptional: true,
   title: t('sidecars'),
   class: 'number wide',
   text: ({ Sidecars }) => (Sidecars ? `${Sidecars.Passing} of ${sum(Sidecars)}` : ''),
-  cell({ Sidecars }) {
+  cell({ Sidecars, IsPending }) {
     if (!Sidecars) return null;
     const passing = t('{n} of {total}', { n: Sidecars.Passing, total: sum(Sidecars) });
-    if (Sidecars.Passing === sum(Sidecars)) return passing;
+    if (IsPending || Sidecars.Passing === sum(Sidecars)) return passing;
     return state(Sidecars.Critical === sum(Sidecars) ? 'critical' : 'warning', passing);
   },
 });
@@ -119,7 +119,7 @@ function ListPage({ list, title, example, columns, fold, adding, hidden }) {
   const [page] = useLive([`list/${list}${query(wanted)}`]);
   const [error, setError] = useState(null);
   const { data } = page;
-  const rows = useUnchecked(list, data?.Rows, data, wanted);
+  const rows = useCheckCoverage(list, data?.Rows, data, wanted);
   const isNarrowed = Object.values(selection()).some(Boolean);
   const whyEmpty = page.isPartial ? hidden : howToAdd(adding.text, adding.command);
   const help = isNarrowed ? t('Nothing matches.') : whyEmpty;

@@ -12,7 +12,7 @@ import {
   since,
   state,
 } from '../parts/basics.js';
-import { stateOf, useUnchecked } from '../parts/checked.js';
+import { stateOf, useCheckCoverage } from '../parts/checked.js';
 import { pendingState, usePendingChecks } from '../parts/pending.js';
 import { PAGE_ROWS, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
 import { toWrite } from '../permissions.js';
@@ -32,15 +32,15 @@ export function NodePage({ name }) {
   ]);
   /** @type {CatalogNode[] | undefined} */
   const found = nodes.data?.Rows;
-  const node = useUnchecked('nodes', found, found)?.[0];
-  const instanceRows = useUnchecked('instances', instances.data?.Rows, instances.data, {
+  const node = useCheckCoverage('nodes', found, found)?.[0];
+  const instanceRows = useCheckCoverage('instances', instances.data?.Rows, instances.data, {
     node: name,
   });
   /** @type {Member | undefined} */
   const member = members.data?.[0];
   /** @type {Check[]} */
   const rows = checks.data?.Rows ?? [];
-  const pending = usePendingChecks(rows);
+  const pending = usePendingChecks(rows, { node: name });
   const isOut = [node?.Problem, ...rows].some((it) => it?.CheckID === '_node_maintenance');
   /** @type {Column<Instance>[]} */
   const instanceColumns = [

@@ -1,14 +1,15 @@
 // The API calls everything passing that has no failing check, even if it has no check at all. This
-// finds out which of the shown rows have none, so that a green word always rests on a check.
+// finds out which of the shown rows have none, so that a green word always rests on a check. It
+// also finds the rows whose checks have not run yet, so that a red word always rests on a failure.
 import { get } from '../api.js';
 import { useEffect, useState } from '../lib.js';
 import { query } from '../route.js';
 import { t } from '../text.js';
 import { filterString, isMaintenance, neutral, state } from './basics.js';
-import { pendingState, usePendingChecks } from './pending.js';
+import { pendingPath, pendingState } from './pending.js';
 
-/** @typedef {{Name?: string, Node?: string, ID?: string, Status: Health, Instances?: Counts | number, Problem?: Check | null}} HealthRow */
-/** @typedef {'nodes' | 'services' | 'instances'} HealthList */
+/** @typedef {{Name?: string, Node?: string, ID?: string, CheckID?: string, Status: Health, Instances?: Counts | number, Problem?: Check | null}} HealthRow */
+/** @typedef {'nodes' | 'services' | 'instances' | 'checks'} HealthList */
 
 /** The names of one request, as part of its URL. Reverse proxies often allow 8 kB for all of it. */
 const NAMES_BYTES_MAX = 5000;
@@ -26,7 +27,8 @@ export const hasOwnCheck = (id, checks) =>
 const nameOf = (row) => row.Name ?? row.ID ?? '';
 
 /** @param {HealthRow} row */
-const keyOf = ({ Name, Node, ID }) => Name ?? JSON.stringify([Node, ID]);
+const keyOf = ({ Name, Node, ID, CheckID }) =>
+  Node ? JSON.stringify([Node, ID ?? CheckID]) : Name;
 
 /** @param {string} field @param {string[]} values */
 const anyOf = (field, values) =>
@@ -59,10 +61,10 @@ async function countUnchecked(list, rows, params) {
   return rows.map((row) => counts.get(keyOf(row)) ?? 0);
 }
 
-/** The rows with their `Unchecked`. It is absent if the request fails, or has no room for a name.
- * @template {HealthRow} Row @param {HealthList} list @param {Row[]} rows @param {Params} params
- * @returns {Promise<(Row & CheckCoverage)[]>} */
-export async function withUnchecked(list, rows, params = {}) {
+/** For each row, its `Unchecked`. It is absent if the request fails, or has no room for a name.
+ * @param {HealthList} list @param {HealthRow[]} rows @param {Params} params */
+async function findUnchecked(list, rows, params) {
+  if (list === 'checks') return rows.map(() => 0);
   let room = NAMES_BYTES_MAX;
   const asked = rows.filter(passingOf).filter((row) => {
     const { length } = query({ name: nameOf(row) });
@@ -71,37 +73,52 @@ export async function withUnchecked(list, rows, params = {}) {
     return true;
   });
   const counts = asked.length ? await countUnchecked(list, asked, params).catch(() => []) : [];
-  return rows.map((row) => ({ ...row, Unchecked: counts[asked.indexOf(row)] }));
+  return rows.map((row) => counts[asked.indexOf(row)]);
+}
+
+/** For each row, its `IsPending`.
+ * @param {HealthList} list @param {HealthRow[]} rows @param {Params} params */
+async function findPending(list, rows, params) {
+  if (rows.every((row) => row.Status === 'passing')) return [];
+  /** @type {Page<HealthRow> | undefined} */
+  const page = await get(pendingPath(list, { ...params, stale: 1 })).catch(() => undefined);
+  const pending = new Set(page?.Rows.map(keyOf));
+  return rows.map((row) => pending.has(keyOf(row)));
+}
+
+/** The rows with their `Unchecked` and `IsPending`.
+ * @template {HealthRow} Row @param {HealthList} list @param {Row[]} rows @param {Params} params
+ * @returns {Promise<(Row & CheckCoverage)[]>} */
+export async function withCoverage(list, rows, params = {}) {
+  const [unchecked, pending] = await Promise.all([
+    findUnchecked(list, rows, params),
+    findPending(list, rows, params),
+  ]);
+  return rows.map((row, at) => ({ ...row, Unchecked: unchecked[at], IsPending: pending[at] }));
 }
 
 /** The same for a page that stays current. It asks again with other rows, and with new data.
  * @template {HealthRow} Row @param {HealthList} list @param {Row[] | undefined} rows
  * @param {unknown} version That of the data. @param {Params} params
  * @returns {(Row & CheckCoverage)[] | undefined} */
-export function useUnchecked(list, rows, version, params = {}) {
-  const [known, setKnown] = useState(/** @type {Map<string, number | undefined>} */ (new Map()));
+export function useCheckCoverage(list, rows, version, params = {}) {
+  const [known, setKnown] = useState(/** @type {Map<unknown, CheckCoverage>} */ (new Map()));
   useEffect(() => {
     let isWanted = true;
-    withUnchecked(list, rows ?? [], params).then(
-      (all) => isWanted && setKnown(new Map(all.map((row) => [keyOf(row), row.Unchecked]))),
+    withCoverage(list, rows ?? [], { ...params, cached: 1 }).then(
+      (all) => isWanted && setKnown(new Map(all.map((row) => [keyOf(row), row]))),
     );
     return () => {
       isWanted = false;
     };
   }, [version, rows?.map(keyOf).join('\n')]);
-  const pending = usePendingChecks(rows?.flatMap((row) => row.Problem ?? []) ?? []);
-  return rows?.map((row) => ({
-    ...row,
-    Unchecked: known.get(keyOf(row)),
-    IsPending: !!row.Problem && failingOf(row) === 1 && pending.isOnlyCause(row.Problem),
-  }));
+  return rows?.map((row) => {
+    const { Unchecked, IsPending } = known.get(keyOf(row)) ?? {};
+    return { ...row, Unchecked, IsPending: IsPending && row.Status !== 'passing' };
+  });
 }
 
-/** A row names only one problem, which says nothing about other instances. @param {HealthRow} row */
-const failingOf = ({ Instances }) =>
-  typeof Instances === 'object' ? Instances.Warning + Instances.Critical : 1;
-
-/** The state of a node, an instance or a service. It is green only if all of it is checked.
+/** The state of a node, an instance, a service or a check. It is green only if all of it is checked.
  * @param {HealthRow & CheckCoverage} row */
 export function checkedState(row) {
   if (row.IsPending) return pendingState();

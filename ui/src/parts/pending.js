@@ -1,52 +1,48 @@
-// A new check is critical until its first result, although nothing has failed. The rows of lists
-// do not tell the two apart, so this asks for the full checks where one might be that new.
+// A new check is critical until its first result, although nothing has failed. The servers say
+// which rows of a list fail for that reason alone. Older ones cannot, and their rows stay critical.
 import { useLive } from '../live.js';
 import { query } from '../route.js';
 import { t } from '../text.js';
-import { filterString, isMaintenance, neutral } from './basics.js';
+import { neutral } from './basics.js';
 
-/** The nodes of one request, whose names are part of its URL. */
-const NODES_MAX = 20;
+/** The longest page that the API returns. */
+const ROWS_MAX = 1000;
 
-/** @typedef {{Node: string, CheckID: string, ServiceID: string, Status: string, Output: string}} NodeCheck */
-/** @typedef {NodeCheck & {Type: string, CreateIndex: number, ModifyIndex: number}} CatalogCheck */
-/** @typedef {ReturnType<typeof usePendingChecks>} PendingChecks */
+/** @typedef {{Node: string, CheckID: string, Status: string}} NodeCheck */
+/** @typedef {{has: (check: NodeCheck) => boolean, hasSidecarOf: (instance: WhyInstance) => boolean}} PendingChecks */
 
-/** @param {NodeCheck} check */
-const isSilentlyCritical = (check) =>
-  check.Status === 'critical' && !check.Output && !isMaintenance(check);
+/** The path of the pending rows among those that `params` selects.
+ * @param {string} list @param {Params} params */
+export const pendingPath = (list, params = {}) =>
+  `list/${list}${query({ ...params, status: 'pending', offset: '', limit: ROWS_MAX })}`;
 
-/** Without a type, a check was written straight to the catalog, and its status is deliberate.
- * @param {CatalogCheck} check */
-const hasNoResult = (check) =>
-  isSilentlyCritical(check) && !!check.Type && check.CreateIndex === check.ModifyIndex;
+/** @param {{Status: string} | undefined} row */
+const isCritical = (row) => row?.Status === 'critical';
 
-/** @param {NodeCheck[]} shown The checks that the page shows. */
-export function usePendingChecks(shown) {
-  const nodes = [...new Set(shown.filter(isSilentlyCritical).map((check) => check.Node))];
-  const filter = nodes
-    .slice(0, NODES_MAX)
-    .map((node) => `Node == ${filterString(node)}`)
-    .join(' or ');
-  /** @type {Loaded<CatalogCheck[]>[]} */
-  const [{ data: critical = [] }] = useLive(
-    [!!filter && `health/state/critical${query({ filter })}`],
+/** @param {NodeCheck[]} shown The checks that the page shows.
+ * @param {Params} params Those that select these checks.
+ * @param {WhyInstance[]} instances The instances that the page shows with their sidecars.
+ * @returns {PendingChecks} */
+export function usePendingChecks(shown, params, instances = []) {
+  const [checks, sidecars] = useLive(
+    [
+      shown.some(isCritical) && pendingPath('checks', params),
+      instances.some(({ Sidecar }) => isCritical(Sidecar)) && pendingPath('instances'),
+    ],
     false,
   );
-  /** @param {NodeCheck} check */
-  const has = (check) =>
-    isSilentlyCritical(check) &&
-    critical.some(
-      (full) => full.Node === check.Node && full.CheckID === check.CheckID && hasNoResult(full),
-    );
-  /** True if no other check makes the node or the instance of this one critical.
-   * @param {NodeCheck} check */
-  const isOnlyCause = (check) =>
-    has(check) &&
-    critical
-      .filter((full) => full.Node === check.Node && ['', check.ServiceID].includes(full.ServiceID))
-      .every(hasNoResult);
-  return { has, isOnlyCause };
+  return {
+    has: (check) =>
+      isCritical(check) &&
+      !!checks.data?.Rows.some(
+        (/** @type {Check} */ row) => row.Node === check.Node && row.CheckID === check.CheckID,
+      ),
+    hasSidecarOf: ({ Node, Sidecar }) =>
+      isCritical(Sidecar) &&
+      !!sidecars.data?.Rows.some(
+        (/** @type {Instance} */ row) => row.Node === Node && row.ID === Sidecar?.ID,
+      ),
+  };
 }
 
 export const pendingState = () => neutral(t('not run yet'));

@@ -6,7 +6,7 @@ import { latestRate, shortNumber } from '../parts/rate.js';
 import { Table } from '../parts/table.js';
 import { go, here, link, linkIn, named, param, shownDatacenter } from '../route.js';
 import { clock, duration, number, rich, t, user, visible } from '../text.js';
-import { causeText } from './causes.js';
+import { callFailureText } from './causes.js';
 import { code, joined } from './matches.js';
 import { MINUTE_S, countedMinutes, errorShare, latestMinutes, minutesOf } from './rates.js';
 import { areFailuresReported } from './reporting.js';
@@ -101,7 +101,7 @@ export function failingCalls(service, { data, error }) {
                 source: bold(pair.Source),
                 destination: bold(peerName(calleeOf(pair))),
                 time: clock(pair.FailingSince ?? ''),
-              })}${pair.Cause && [': ', user(causeText(pair.Cause))]}
+              })}${pair.CauseCode && [': ', callFailureText(pair.CauseCode)]}
             </p>
           `,
         )}
@@ -281,7 +281,7 @@ function stepsOf(pair, { Now = 0, Since = Now, Step = MINUTE_S }, measure) {
 
 /** @param {ServicePair} pair @param {ServiceTraffic} traffic */
 function lastMinute(pair, traffic) {
-  const { Requests, Errors, Denied, FailingSince, Cause, Action } = pair;
+  const { Requests, Errors, Denied, FailingSince, CauseCode, Action } = pair;
   const failed = isCounted(pair, traffic)
     ? t('{n} of {total} failed', { n: Errors, total: Requests })
     : t('{n} failed', { n: Errors });
@@ -289,7 +289,7 @@ function lastMinute(pair, traffic) {
     (Errors > 0 || FailingSince) && state(severity(pair), failed),
     Denied > 0 && state('critical', t('{n} denied', { n: Denied })),
   ].filter(Boolean);
-  if (states.length) return [states, note(causeText(Cause))];
+  if (states.length) return [states, note(CauseCode && callFailureText(CauseCode))];
   if (Action === 'deny') return state('warning', t('not allowed'));
   if (!isCounted(pair, traffic)) return note(t('no calls counted'));
   if (!areFailuresCounted(pair, traffic))

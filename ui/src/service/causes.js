@@ -22,18 +22,3 @@ export function callFailureText(code) {
       return t('the cause is unknown');
   }
 }
-
-/** `/v1/connect/traffic` has a fixed English text in place of each code. */
-const CODES = new Map([
-  ['no healthy instance', 'no-instance'],
-  ['all instances are at their limit of requests', 'at-limit'],
-  ['cannot connect to an instance', 'unreachable'],
-  ['no response in time', 'timeout'],
-  ['the connection broke', 'broken'],
-  ['its proxy cannot reach the application', 'application-down'],
-  ['the service responds with errors', 'error-responses'],
-]);
-
-/** @param {string} [cause] */
-export const causeText = (cause = '') =>
-  CODES.has(cause) ? callFailureText(CODES.get(cause)) : cause;

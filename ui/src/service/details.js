@@ -38,7 +38,7 @@ export function Details({ service, instance, pending, at }) {
   );
   return html`
     <div class="instance-details">
-      ${registration(instance)}
+      ${registration(instance, pending)}
       ${Checks.slice(0, CHECKS_MAX).map((check) =>
         checkLine(
           check,
@@ -83,8 +83,8 @@ export const sidecarAnchor = ({ Node, Sidecar }) =>
     <a href=${serviceLink(Sidecar.Service, { node: Node, id: Sidecar.ID })}>${user(Sidecar.ID)}</a>
   `;
 
-/** @param {WhyInstance} instance */
-function registration(instance) {
+/** @param {WhyInstance} instance @param {import('../parts/pending.js').PendingChecks} pending */
+function registration(instance, pending) {
   const { Tags, Meta, Weights, Zone, Region, Kind, Sidecar } = instance;
   const meta = Object.entries(Meta ?? {}).map(
     ([key, value]) => html`
@@ -115,7 +115,7 @@ function registration(instance) {
         joined([
           sidecarAnchor(instance),
           t('port {port}', { port: String(Sidecar.Port) }),
-          state(Sidecar.Status),
+          pending.hasSidecarOf(instance) ? pendingState() : state(Sidecar.Status),
         ]),
     ],
   ]);

@@ -27,8 +27,9 @@ function worstOf(checks) {
 export const statusOf = ({ Checks, Sidecar }) => worstOf(Sidecar ? [...Checks, Sidecar] : Checks);
 
 /** A sidecar follows the checks of its instance, and that is no fault of its own.
- * @param {WhyInstance} instance */
-export const hasFailingSidecar = (instance) => statusOf(instance) !== worstOf(instance.Checks);
+ * @param {WhyInstance} instance @param {PendingChecks} pending */
+export const hasFailingSidecar = (instance, pending) =>
+  statusOf(instance) !== worstOf(instance.Checks) && !pending.hasSidecarOf(instance);
 
 /** @param {WhyInstance} instance */
 export const isUnchecked = (instance) =>
@@ -41,7 +42,8 @@ export const checksOf = ({ Node, Checks }) => Checks.map((check) => ({ ...check,
  * @param {WhyInstance} instance @param {PendingChecks} pending */
 export function isPending(instance, pending) {
   const others = checksOf(instance).filter((check) => !pending.has(check));
-  return others.length < instance.Checks.length && worstOf(others) === 'passing';
+  const isWaiting = others.length < instance.Checks.length || pending.hasSidecarOf(instance);
+  return isWaiting && worstOf(others) === 'passing';
 }
 
 /** @param {WhyInstance} instance @param {PendingChecks} pending */
@@ -181,7 +183,7 @@ function problems(instance, { balanced = [], failing, pending, at }) {
       .map((it) => explain(it, instance, { failing, pending })),
     ...[...(DNS.Notes ?? []), ...(Passing.Notes ?? [])].map((text) => user(text, 400)),
   ];
-  if (Sidecar && hasFailingSidecar(instance)) {
+  if (Sidecar && hasFailingSidecar(instance, pending)) {
     lines.push(html`
       ${rich('Its sidecar {name} is {status}', { name: sidecarAnchor(instance), status: state(Sidecar.Status) })}
       <span class="output mono">${user(Sidecar.Output ?? '', 300)}</span>

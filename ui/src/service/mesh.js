@@ -1,7 +1,6 @@
 // The part of a service's page that needs the mesh: calls, routing and intentions.
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
-import { MESSAGES } from '../messages.js';
 import { note, refusal } from '../parts/basics.js';
 import { isAllowed, toRead } from '../permissions.js';
 import { fitsPath, named, query, settings } from '../route.js';
@@ -49,7 +48,7 @@ export function useMesh(name) {
   return {
     isChainPending,
     routedAway: chain.data ? routedAway(chain.data.Chain) : 'none',
-    isOff: !isPossible || !!traffic.error?.body.includes(MESSAGES.meshIsOff),
+    isOff: !isPossible,
     rights,
     chain: { ...chain, data: chain.data?.Chain },
     traffic,

@@ -69,7 +69,7 @@ export function ServicePage({ name }) {
   const data = /** @type {Why | undefined} */ (why.data);
   const instances = data?.Instances ?? [];
   const isWhole = !node && !id && instances.length >= (data?.Total ?? 0);
-  const pending = usePendingChecks(instances.flatMap(checksOf));
+  const pending = usePendingChecks(instances.flatMap(checksOf), { service: name, node }, instances);
   const counts = useCounts(name, why, isWhole);
   const owner = instances.find((instance) => instance.SidecarOf)?.SidecarOf;
 
@@ -106,7 +106,7 @@ export function ServicePage({ name }) {
       !isRoute &&
       html`
         <${ServicePlot} name=${name} />
-        ${note(instances.some(hasFailingSidecar) && t('The plot counts the checks of the instances, and not those of their sidecars.'))}
+        ${note(instances.some((instance) => hasFailingSidecar(instance, pending)) && t('The plot counts the checks of the instances, and not those of their sidecars.'))}
       `
     }
     ${data?.Known && !hasMesh && !owner && name !== 'consul' && outsideMesh(name, mesh)}
@@ -141,7 +141,7 @@ function useCounts(name, { data, at }, isWhole) {
  * @param {import('../parts/pending.js').PendingChecks} pending */
 function summary(counts, instances, pending) {
   if (!counts || !sum(counts)) return null;
-  const n = instances.filter(hasFailingSidecar).length;
+  const n = instances.filter((instance) => hasFailingSidecar(instance, pending)).length;
   const unchecked = instances.filter(isUnchecked).length;
   const waiting = instances.filter((instance) => isPending(instance, pending)).length;
   return html`

@@ -101,7 +101,7 @@ type ServicePair = CallCounts & {
   Datacenter?: string;
   Action: string;
   FailingSince?: string;
-  Cause?: string;
+  CauseCode?: string;
   Hour?: CallCounts;
   Points?: (CallCounts & { Time: number })[];
 };

@@ -484,6 +484,9 @@ components:
           type: string
           description: The accessor id of a token, the address of a client, or `server`.
         Reason: {type: string, description: The reason that was sent with the write.}
+        IsUndo:
+          type: boolean
+          description: Present and true if an undo without a reason of its own wrote the version.
         Deleted: {type: boolean, description: Whether the write deleted the key.}
         Missing: {type: boolean, description: Whether the value was purged or is no longer kept.}
         Flags: {type: integer, minimum: 0, description: The flags of this version.}

@@ -416,6 +416,10 @@ components:
         Error:
           type: string
           description: Why there is no `Report`. Empty if there is one.
+        ErrorCode:
+          type: string
+          enum: [no-answer, name-conflict, earlier-version, agent-cut-off]
+          description: The same as `Error`, for programs. Missing if there is a `Report`.
         Report:
           anyOf:
             - $ref: '#/components/schemas/DatacenterSelfReport'

@@ -21,10 +21,13 @@ paths:
             type: string
         - name: status
           in: query
-          description: Selects by health. `failing` means `warning` or `critical`.
+          description: >-
+            Selects by health. `failing` means `warning` or `critical`. `pending` selects the
+            rows that do not pass only because a check has not run yet, and leaves the other
+            failing rows out of `Counts`.
           schema:
             type: string
-            enum: [passing, warning, critical, failing]
+            enum: [passing, warning, critical, failing, pending]
         - name: node
           in: query
           description: Considers only the instances on this node.
@@ -150,10 +153,13 @@ paths:
             type: string
         - name: status
           in: query
-          description: Selects by health. `failing` means `warning` or `critical`.
+          description: >-
+            Selects by health. `failing` means `warning` or `critical`. `pending` selects the
+            rows that do not pass only because a check has not run yet, and leaves the other
+            failing rows out of `Counts`.
           schema:
             type: string
-            enum: [passing, warning, critical, failing]
+            enum: [passing, warning, critical, failing, pending]
         - name: node
           in: query
           description: Selects the instances on this node.
@@ -237,10 +243,13 @@ paths:
             type: string
         - name: status
           in: query
-          description: Selects by health. `failing` means `warning` or `critical`.
+          description: >-
+            Selects by health. `failing` means `warning` or `critical`. `pending` selects the
+            rows that do not pass only because a check has not run yet, and leaves the other
+            failing rows out of `Counts`.
           schema:
             type: string
-            enum: [passing, warning, critical, failing]
+            enum: [passing, warning, critical, failing, pending]
         - name: node
           in: query
           description: Selects the node with this name.
@@ -320,10 +329,11 @@ paths:
           in: query
           description: >-
             Selects by status. `failing` means `warning` or `critical`. `flapping` selects
-            the checks whose status has changed four times in ten minutes.
+            the checks whose status has changed four times in ten minutes. `pending`
+            selects those that have not run yet.
           schema:
             type: string
-            enum: [passing, warning, critical, failing, flapping]
+            enum: [passing, warning, critical, failing, pending, flapping]
         - name: node
           in: query
           description: Selects the checks on this node.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::StatusCode;
 use serde::Serialize;
 use tokio::time::Instant;
 use tribune_api::json::Layout;
@@ -139,7 +140,7 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         }
         _ => (
             Instant::now(),
-            api.read(query::list(list_query), &non_blocking).await?,
+            compute_page(api, list_query, &non_blocking).await?,
         ),
     };
 
@@ -156,6 +157,23 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         ..api.meta(table_index.shared(), &non_blocking)
     };
     Ok(meta.put(reply))
+}
+
+/// Asks the servers for a page. That older servers cannot select pending rows is not a failure of
+/// the API, so it gets the status of a missing feature.
+async fn compute_page(
+    api: &Api,
+    list_query: ListQuery,
+    options: &Options,
+) -> Result<Rows<Listed>, HttpError> {
+    let selects_pending = list_query.status == Some(StatusSelection::Pending);
+    match api.read(query::list(list_query), options).await {
+        Err(error) if selects_pending && error.is_unknown_request() => Err(HttpError::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "status=pending needs a later version on the servers",
+        )),
+        listed => listed,
+    }
 }
 
 /// Returns the Consul route that shows the same data as `list`. An operator who blocks that route
@@ -256,9 +274,11 @@ fn parse_status(params: &Params, list: &List) -> Result<Option<StatusSelection>,
         "warning" => Ok(Some(StatusSelection::Only(Health::Warning))),
         "critical" => Ok(Some(StatusSelection::Only(Health::Critical))),
         "failing" => Ok(Some(StatusSelection::Failing)),
+        "pending" => Ok(Some(StatusSelection::Pending)),
         "flapping" if *list == List::Checks => Ok(Some(StatusSelection::Flapping)),
         other => Err(HttpError::bad(format!(
-            "status is {other:?}: use passing, warning, critical, failing, or for checks flapping"
+            "status is {other:?}: use passing, warning, critical, failing, pending, or for checks \
+             flapping"
         ))),
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
+use serde::Serialize;
 use tribune_api::duration::GoDuration;
 use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
 use tribune_api::json::Base64;
@@ -68,10 +69,30 @@ pub(super) async fn versions(
     let versions: Vec<_> = found
         .iter()
         .filter(|version| version.index > after)
-        .map(key_version)
+        .map(|version| ListedVersion::new(key_version(version)))
         .collect();
     let reply = answer(api, call, versions, &*found).await?;
     Ok(api.meta(found.shared(), options).put(reply))
+}
+
+/// One row of `?history`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedVersion {
+    #[serde(flatten)]
+    version: KeyVersion,
+    #[serde(skip_serializing_if = "tribune_api::json::is_default")]
+    is_undo: bool,
+}
+
+impl ListedVersion {
+    /// The history stores an undo only as the reason that [`undo`] gives it by default.
+    fn new(version: KeyVersion) -> ListedVersion {
+        let restored_index = version.reason.strip_prefix(UNDO_TO_INDEX_REASON);
+        let is_undo = version.reason == UNDO_REASON
+            || restored_index.is_some_and(|index| index.parse::<u64>().is_ok());
+        ListedVersion { version, is_undo }
+    }
 }
 
 /// Reads the parameter `limit`, the number of versions to list.

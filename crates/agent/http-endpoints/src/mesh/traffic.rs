@@ -514,6 +514,7 @@ fn with_verdicts(
             Some(PairFailure {
                 failing_since,
                 cause: cause.text().to_owned(),
+                cause_code: Some(cause.into()),
             })
         });
         rows.push(TrafficPair {

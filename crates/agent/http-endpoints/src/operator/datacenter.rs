@@ -3,12 +3,34 @@
 
 use std::sync::Arc;
 
+use serde::Serialize;
 use tribune_api::messages::NO_SERVER_ANSWERS;
 use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
+
+/// One row of the response: a datacenter's status, with a code for its error.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct DatacenterRow {
+    #[serde(flatten)]
+    status: DatacenterStatus,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error_code: Option<MissingReport>,
+}
+
+/// Why there is no report about a datacenter.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum MissingReport {
+    NoAnswer,
+    NameConflict,
+    EarlierVersion,
+    /// This client agent reaches none of its own servers, and so cannot ask.
+    AgentCutOff,
+}
 
 /// Reports the status of each datacenter: this agent's own first, and then the others by distance.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -48,30 +70,38 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .find(|conflict| conflict.is_about(&name))
             .map(ToString::to_string);
-        let (report, error) = match outcome {
+        let report = match outcome {
             // Several clusters use this datacenter's name. The report of one of them would be
             // mistaken for that of the whole datacenter, so show the conflict instead.
-            _ if conflict.is_some() => (None, conflict.as_deref().unwrap_or_default()),
-            Ok(CallOutcome::Report(report)) => (Some(report), ""),
-            Ok(_) | Err(ClusterError::UnknownRequest) => (None, "it runs an earlier version"),
-            Err(_) if is_cut_off && name != federation.home() => (
-                None,
-                "unknown: this agent reaches it only through its own servers",
-            ),
-            Err(_) => (None, NO_SERVER_ANSWERS),
+            _ if conflict.is_some() => Err(MissingReport::NameConflict),
+            Ok(CallOutcome::Report(report)) => Ok(report),
+            Ok(_) | Err(ClusterError::UnknownRequest) => Err(MissingReport::EarlierVersion),
+            Err(_) if is_cut_off && name != federation.home() => Err(MissingReport::AgentCutOff),
+            Err(_) => Err(MissingReport::NoAnswer),
+        };
+        let error_code = report.as_ref().err().copied();
+        let error = match error_code {
+            None => "",
+            Some(MissingReport::NoAnswer) => NO_SERVER_ANSWERS,
+            Some(MissingReport::NameConflict) => conflict.as_deref().unwrap_or_default(),
+            Some(MissingReport::EarlierVersion) => "it runs an earlier version",
+            Some(MissingReport::AgentCutOff) => {
+                "unknown: this agent reaches it only through its own servers"
+            }
         };
         let round_trip_ms = match (datacenter, home) {
             (Some(other), Some(home)) if name != federation.home() => other.round_trip_ms(home),
             _ => None,
         };
-        statuses.push(DatacenterStatus {
+        let status = DatacenterStatus {
             servers: servers.clone().count(),
             alive_servers: servers.filter(|server| server.is_alive).count(),
             round_trip_ms,
             error: error.to_owned(),
-            report,
+            report: report.ok(),
             name,
-        });
+        };
+        statuses.push(DatacenterRow { status, error_code });
     }
     Ok(Reply::json(&statuses, api.layout(&call.params)))
 }

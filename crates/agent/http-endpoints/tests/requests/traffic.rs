@@ -7,6 +7,7 @@ use serde_json::Value;
 use tribune_cluster::SignalOutcome;
 use tribune_cluster::server_call::{CallOutcome, MeshOutcome};
 use tribune_mesh_model::intention::Verdict;
+use tribune_mesh_model::traffic::CallFailure;
 use tribune_state::mesh_traffic::{CallSummary, Failing, FailureCause, PairCalls, PairList};
 
 use super::memory::{DEFAULT_CONFIG, api_of, ask};
@@ -64,5 +65,7 @@ async fn the_failures_of_an_earlier_proxy_get_their_true_cause() {
         let pair = shown_pair(calls, verdict).await;
         assert_eq!(pair["Source"], "web");
         assert_eq!(pair["Cause"].as_str(), expected.map(FailureCause::text));
+        let code = serde_json::to_value(expected.map(CallFailure::from)).unwrap();
+        assert_eq!(pair["CauseCode"], code);
     }
 }

@@ -112,7 +112,7 @@ pub enum FailureCause {
 }
 
 impl FailureCause {
-    /// Describes the cause for people. The web UI matches these strings in order to translate them.
+    /// Describes the cause for people.
     pub fn text(self) -> &'static str {
         match self {
             FailureCause::NoInstance => "no healthy instance",

@@ -19,6 +19,7 @@ use tribune_api::listing::{
 use tribune_ordering::{CollectOrdered, Order};
 use tribune_sorted::SortedMap;
 
+use super::pending::PendingChecks;
 use super::search::Search;
 use super::sidecars::{Sidecars, is_alias, is_sidecar};
 use super::{List, ListQuery, StatusSelection};
@@ -60,10 +61,22 @@ pub(super) struct Listing<'a> {
     /// The worst check of every node and instance that has a failing check, by the lower-case name
     /// of the node. After `add_failing_sidecars`, a sidecar's checks also count for the instances
     /// that it serves.
-    failing: SortedMap<&'a NodeName, NodeFailures<'a>>,
+    failing: Failures<'a>,
+    /// Set if the query selects only pending rows.
+    pending: Option<PendingSelection<'a>>,
     /// True if the token may read every node and service.
     shows_whole_catalog: bool,
 }
+
+/// What is needed to tell the pending rows from those with a check that has really failed.
+struct PendingSelection<'a> {
+    checks: PendingChecks<'a>,
+    /// The same as `Listing::failing`, but without the pending checks.
+    failed: Failures<'a>,
+}
+
+/// The worst failing checks, by the lower-case name of their node.
+type Failures<'a> = SortedMap<&'a NodeName, NodeFailures<'a>>;
 
 /// The worst failing checks on one node, by instance id. The empty id stands for the node itself.
 type NodeFailures<'a> = SortedMap<&'a str, &'a CheckRow>;
@@ -82,15 +95,12 @@ impl<'a> Listing<'a> {
         query: &'a ListQuery,
         permissions: &'a RowFilter<'a>,
     ) -> Self {
-        let mut failing: SortedMap<_, NodeFailures<'a>> = SortedMap::new();
-        for (node, row) in tables.failing_checks() {
-            let worst = failing
-                .entry(node)
-                .or_default()
-                .entry(row.service_id.as_str())
-                .or_insert(row);
-            *worst = worse(worst, row);
-        }
+        let failing = worst_checks(tables, &|_| true);
+        let pending = (query.status == Some(StatusSelection::Pending)).then(|| {
+            let checks = PendingChecks::new(tables);
+            let failed = worst_checks(tables, &|check| !checks.contains(check));
+            PendingSelection { checks, failed }
+        });
         let shows_whole_catalog = permissions.shows_whole_catalog();
         let search = Search::new(&query.search);
         let budget = Budget::default();
@@ -101,6 +111,7 @@ impl<'a> Listing<'a> {
             search,
             budget,
             failing,
+            pending,
             shows_whole_catalog,
         }
     }
@@ -132,7 +143,11 @@ impl<'a> Listing<'a> {
     fn add_failing_sidecars(&mut self) {
         let tables = self.tables;
         let permissions = self.permissions;
-        for (node, failing) in &mut self.failing {
+        let failed = self
+            .pending
+            .iter_mut()
+            .flat_map(|pending| &mut pending.failed);
+        for (node, failing) in (&mut self.failing).into_iter().chain(failed) {
             let failing_instances = failing
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)))
@@ -219,11 +234,35 @@ impl<'a> Listing<'a> {
         } else {
             self.matching_services(|row| self.is_searched_service(row))
         };
-        services.into_iter().map(|(name, health)| Found {
+        let selected = services
+            .into_iter()
+            .filter(|(name, health)| *health == Health::Passing || !self.rules_out_service(name));
+        selected.map(|(name, health)| Found {
             is_exact: self.search.is_exact_match(name.as_str()),
             health,
             row: name,
         })
+    }
+
+    /// True if the query selects pending rows, and an instance of this service has really failed.
+    fn rules_out_service(&self, name: &ServiceName) -> bool {
+        self.pending.is_some()
+            && self
+                .listed_instances(Some(name), |row| self.is_searched_service(row))
+                .any(|row| self.rules_out_instance(row))
+    }
+
+    /// True if the query selects pending rows, and this instance or its node has really failed.
+    fn rules_out_instance(&self, row: &ServiceRow) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_some_and(|pending| worst_check_of_instance(&pending.failed, row).is_some())
+    }
+
+    /// True if the query selects pending rows, and the node with this lower-case name has really
+    /// failed.
+    fn rules_out_node(&self, node: &NodeName) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_some_and(|pending| worst_check_of_node(&pending.failed, node).is_some())
     }
 
     fn is_searched_service(&self, row: &ServiceRow) -> bool {
@@ -372,7 +411,9 @@ impl<'a> Listing<'a> {
                 || self.search.accepts(tags(row))
                 || self.search.accepts([self.address(row).as_str()])
         };
-        let instances = self.listed_instances(self.query.service.as_ref(), matches);
+        let instances = self
+            .listed_instances(self.query.service.as_ref(), matches)
+            .filter(|row| !self.rules_out_instance(row));
         let found = instances.map(|row| Found {
             is_exact: self.search.is_exact_match(row.id.as_str()),
             health: health(self.worst_failing_check(row)),
@@ -398,12 +439,13 @@ impl<'a> Listing<'a> {
             None => (Some(self.tables.nodes.iter()), None),
         };
         let candidates = all_nodes.into_iter().flatten().chain(one_node);
-        let rows = candidates.filter(|(_, row)| {
+        let rows = candidates.filter(|(name, row)| {
             self.permissions.shows(Resource::Node, &row.node)
                 && self
                     .search
                     .accepts([row.node.as_str(), &row.id, &row.address])
                 && self.passes_filter(row)
+                && !self.rules_out_node(name)
         });
         let found = rows.map(|(name, row)| {
             let problem = self.worst_node_check(name);
@@ -462,6 +504,12 @@ impl<'a> Listing<'a> {
         if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
             return false;
         }
+        if let Some(pending) = &self.pending
+            && row.status != CheckStatus::Passing
+            && !pending.checks.contains(row)
+        {
+            return false;
+        }
         self.search
             .accepts([row.id.as_str(), &row.name, &row.output])
             && self.passes_filter(row)
@@ -488,10 +536,10 @@ impl<'a> Listing<'a> {
     /// that number can be taken from the table sizes only if neither ACLs nor a search hide any
     /// rows.
     fn can_skip_passing(&self) -> bool {
-        use StatusSelection::{Failing, Only};
+        use StatusSelection::{Failing, Only, Pending};
         let lists_only_failing = matches!(
             self.query.status,
-            Some(Failing | Only(Health::Warning | Health::Critical))
+            Some(Failing | Pending | Only(Health::Warning | Health::Critical))
         );
         lists_only_failing && self.hides_no_row()
     }
@@ -546,7 +594,7 @@ impl<'a> Listing<'a> {
     fn wants_health(&self, health: Health) -> bool {
         match self.query.status {
             Some(StatusSelection::Only(only)) => health == only,
-            Some(StatusSelection::Failing) => health != Health::Passing,
+            Some(StatusSelection::Failing | StatusSelection::Pending) => health != Health::Passing,
             _ => true,
         }
     }
@@ -610,20 +658,12 @@ impl<'a> Listing<'a> {
 
     /// Returns the worst failing check of a node itself, given the node's lower-case name.
     fn worst_node_check(&self, node: &NodeName) -> Option<&'a CheckRow> {
-        self.failing.get(node)?.get(NODE_ITSELF).copied()
+        worst_check_of_node(&self.failing, node)
     }
 
-    /// Returns the worst failing check of an instance or its node. On a tie the instance's own
-    /// check wins, so that maintenance mode on the node does not hide a real failure.
-    fn worst_failing_check(
-        &self,
-        ServiceRow { node, id, .. }: &ServiceRow,
-    ) -> Option<&'a CheckRow> {
-        let failing = self.failing.get(&node.folded())?;
-        [id.as_str(), NODE_ITSELF]
-            .into_iter()
-            .filter_map(|id| failing.get(id).copied())
-            .reduce(worse)
+    /// Returns the worst failing check of an instance or its node.
+    fn worst_failing_check(&self, row: &ServiceRow) -> Option<&'a CheckRow> {
+        worst_check_of_instance(&self.failing, row)
     }
 
     fn passes_filter(&self, row: &impl Serialize) -> bool {
@@ -698,6 +738,37 @@ impl<'a> Listing<'a> {
             flapping: row.changes.is_flapping(self.query.now_s),
         }
     }
+}
+
+/// Finds the worst failing check of every node and instance, among the checks that `includes` accepts.
+fn worst_checks<'a>(
+    tables: &'a CatalogTables,
+    includes: &dyn Fn(&CheckRow) -> bool,
+) -> Failures<'a> {
+    let mut failures = Failures::new();
+    for (node, row) in tables.failing_checks().filter(|(_, row)| includes(row)) {
+        let worst = failures
+            .entry(node)
+            .or_default()
+            .entry(row.service_id.as_str())
+            .or_insert(row);
+        *worst = worse(worst, row);
+    }
+    failures
+}
+
+fn worst_check_of_node<'a>(failures: &Failures<'a>, node: &NodeName) -> Option<&'a CheckRow> {
+    failures.get(node)?.get(NODE_ITSELF).copied()
+}
+
+/// On a tie the instance's own check wins over that of its node, so that maintenance mode on the
+/// node does not hide a real failure.
+fn worst_check_of_instance<'a>(failures: &Failures<'a>, row: &ServiceRow) -> Option<&'a CheckRow> {
+    let on_node = failures.get(&row.node.folded())?;
+    [row.id.as_str(), NODE_ITSELF]
+        .into_iter()
+        .filter_map(|id| on_node.get(id).copied())
+        .reduce(worse)
 }
 
 /// Counts the instances of every service by their health. The service names keep their exact case.

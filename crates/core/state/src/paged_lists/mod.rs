@@ -6,6 +6,7 @@
 
 mod catalog;
 mod keys;
+mod pending;
 mod read;
 mod search;
 mod sidecars;
@@ -68,7 +69,7 @@ pub enum List {
     FoldedServices,
 }
 
-/// Selects the rows of a list by their health.
+/// Selects the rows of a list by their health. Variants are only appended, never reordered.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -78,6 +79,8 @@ pub enum StatusSelection {
     Failing,
     /// Selects the checks that are flapping. This applies only to the list of checks.
     Flapping,
+    /// Selects the rows that do not pass only because a check has not run yet.
+    Pending,
 }
 
 /// The page that answers a [`ListQuery`]. Variants are only appended, never reordered.

@@ -278,3 +278,113 @@ fn a_page_of_long_names_ends_early() {
     };
     assert_eq!((page.total, page.rows.len()), (3, 2));
 }
+
+/// Registers `service` with one check. The empty service stands for the node.
+fn register_check(store: &mut Store, node: &str, service: ServiceRow, check: CheckRow) {
+    let register = Register {
+        node: NodeRow {
+            node: node.into(),
+            address: "10.0.0.1".into(),
+            ..NodeRow::default()
+        },
+        skip_node_update: false,
+        checks: vec![CheckRow {
+            service_id: service.id.clone(),
+            ..check
+        }],
+        service: (!service.id.is_empty()).then_some(service),
+    };
+    store.apply(&Entry {
+        at: LogIndex(store.at().0 + 1),
+        stamp: Stamp {
+            wall_ms: 1000,
+            ..Stamp::default()
+        },
+        command: Command::Catalog(CatalogCommand::Register(register.into())),
+    });
+}
+
+fn instance_of(service: &str) -> ServiceRow {
+    ServiceRow {
+        id: service.into(),
+        service: service.into(),
+        ..ServiceRow::default()
+    }
+}
+
+fn critical_check(id: &str, kind: &str, output: &str) -> CheckRow {
+    CheckRow {
+        id: id.into(),
+        kind: kind.into(),
+        status: "critical".into(),
+        output: output.into(),
+        ..CheckRow::default()
+    }
+}
+
+fn pending_names(store: &Store, list: List) -> Vec<String> {
+    let query = ListQuery {
+        status: Some(StatusSelection::Pending),
+        ..ListQuery::of(list)
+    };
+    match ask(store, query) {
+        Listed::Services(page) => page.rows.into_iter().map(|row| row.name).collect(),
+        Listed::FoldedServices(page) => page.rows.into_iter().map(|(row, _)| row.name).collect(),
+        Listed::Instances(page) => page.rows.into_iter().map(|row| row.id).collect(),
+        Listed::Nodes(page) => page.rows.into_iter().map(|row| row.name).collect(),
+        Listed::Checks(page) => page.rows.into_iter().map(|row| row.check_id).collect(),
+        Listed::Keys(_) => panic!("keys have no health"),
+    }
+}
+
+#[test]
+fn a_row_is_pending_only_if_none_of_its_checks_has_really_failed() {
+    let mut store = Store::default();
+    for (node, service, check) in [
+        ("n1", "fresh", critical_check("fresh", "http", "")),
+        ("n2", "fresh", critical_check("fresh", "http", "")),
+        ("n1", "mixed", critical_check("mixed", "http", "")),
+        ("n2", "mixed", critical_check("mixed", "http", "refused")),
+        ("n1", "external", critical_check("external", "", "")),
+        (
+            "n1",
+            "out",
+            critical_check("_service_maintenance:out", "maintenance", ""),
+        ),
+        ("n3", "", critical_check("disk", "ttl", "")),
+        ("n4", "", critical_check("disk", "ttl", "")),
+        ("n4", "", critical_check("ping", "ttl", "TTL expired")),
+        ("n4", "stranded", critical_check("stranded", "http", "")),
+    ] {
+        register_check(&mut store, node, instance_of(service), check);
+    }
+    assert_eq!(pending_names(&store, List::Services), ["fresh"]);
+    assert_eq!(pending_names(&store, List::Nodes), ["n3"]);
+    assert_eq!(
+        pending_names(&store, List::Instances),
+        ["fresh", "fresh", "mixed"]
+    );
+    assert_eq!(
+        pending_names(&store, List::Checks),
+        ["fresh", "mixed", "fresh", "disk", "disk", "stranded"]
+    );
+}
+
+#[test]
+fn a_sidecar_that_only_mirrors_a_pending_check_has_not_failed() {
+    let sidecar = || ServiceRow {
+        kind: "connect-proxy".into(),
+        proxy_destination: "web".into(),
+        ..instance_of("web-proxy")
+    };
+    let mut store = Store::default();
+    let own = critical_check("web", "ttl", "");
+    register_check(&mut store, "n1", instance_of("web"), own);
+    let alias = critical_check("alias", "alias", "the aliased check fails");
+    register_check(&mut store, "n1", sidecar(), alias);
+    assert_eq!(pending_names(&store, List::FoldedServices), ["web"]);
+
+    let port = critical_check("port", "tcp", "refused");
+    register_check(&mut store, "n1", sidecar(), port);
+    assert!(pending_names(&store, List::FoldedServices).is_empty());
+}
