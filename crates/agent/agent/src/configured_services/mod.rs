@@ -44,8 +44,7 @@ pub fn start(
         declared: config.declared.expose().clone(),
         ..local_service_settings(config, node, random_bytes())
     };
-    warn_of_names(config);
-    warn_of_proxies(config);
+    log_warnings(config);
     let data_dir = config.persistent_dir();
     Local::start(
         settings,
@@ -68,12 +67,6 @@ pub fn proxy_warnings(config: &RuntimeConfig) -> Vec<String> {
         }
     }
     warnings
-}
-
-fn warn_of_proxies(config: &RuntimeConfig) {
-    for warning in proxy_warnings(config) {
-        tracing::warn!("{warning}");
-    }
 }
 
 /// Runs the probes of the agent's health checks, with TLS settings that a reload can replace. The
@@ -144,8 +137,7 @@ pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), Request
     local
         .request(Request::Declare(config.declared.expose().clone()))
         .await?;
-    warn_of_names(config);
-    warn_of_proxies(config);
+    log_warnings(config);
     let node_meta = Some(self_registration::node_meta(config).into());
     let discard_check_output = config.checks.discard_output;
     let reloaded = ReloadedSettings {
@@ -155,8 +147,12 @@ pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), Request
     local.request(Request::Reload(reloaded)).await
 }
 
-/// Warns of declared services whose names or tags cannot be used in DNS.
-fn warn_of_names(config: &RuntimeConfig) {
+/// Warns of ignored settings of declared proxies, and of declared services whose names or tags
+/// cannot be used in DNS.
+fn log_warnings(config: &RuntimeConfig) {
+    for warning in proxy_warnings(config) {
+        tracing::warn!("{warning}");
+    }
     for DeclaredService { definition, .. } in &config.declared.expose().services {
         let tags = definition.tags.as_deref().unwrap_or_default();
         names::warn_of_service(&definition.name, tags);

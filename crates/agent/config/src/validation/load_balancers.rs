@@ -117,9 +117,10 @@ fn parse_basic_settings(
 
 /// Converts a `load_balancer` block to JSON.
 ///
-/// If a key is repeated, its last value counts, as elsewhere in the configuration. The exception is
-/// a block whose last values describe a front door. A front door's lists may be written as repeated
-/// inner blocks, so there the values of a repeated key are collected into a list.
+/// This decides only what a repeated key means. Its last value counts, as elsewhere in the
+/// configuration, unless that would leave a setting that a plain balancer cannot hold, such as a
+/// `routes` block. Then the values are collected into a list. [`BalancerConfig::parse`] decides
+/// from the result which kind of balancer the block describes.
 pub(crate) fn to_json(block: &Value) -> Json {
     let last_values = block.to_json();
     if front_door::Settings::is_used_by(&last_values) {

@@ -16,8 +16,6 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::table;
@@ -32,9 +30,9 @@ use super::setup_files::{
     CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder,
     with_lower_bootstrap_expect,
 };
-use super::setup_join_token;
 use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
+use super::{setup_gossip_key, setup_join_token};
 
 pub const COMMAND: Command = Command {
     name: "setup",
@@ -178,8 +176,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named_servers, flags)?;
     let join_token = setup_join_token::from_flag(console, flags, &plan)?;
-    let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
-    let has_new_key = is_key_changed && !is_first_run;
+    let key_change = setup_gossip_key::replace(&out, &mut plan, flags)?.filter(|_| !is_first_run);
     let is_join_token_changed = match join_token {
         Some(secret) => setup_join_token::replace(&out, &mut plan, secret)?,
         None => false,
@@ -207,15 +204,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // settings, finds the same changes to make, and completes them.
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
 
-    if has_new_key {
-        console.line("All directories have the new gossip key.");
+    if let Some(key_change) = &key_change {
+        console.print(&key_change.advice());
     }
     if has_new_join_token {
         console.print(&setup_join_token::advice(console.program(), &out));
     }
     // Without changed directories, `summary` says "Nothing to do". That would be wrong if the
     // gossip key, the join token or the primary datacenter has changed.
-    let has_other_changes = has_new_key || has_new_join_token || primary_change.is_some();
+    let has_other_changes = key_change.is_some() || has_new_join_token || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
             console.program(),
@@ -455,42 +452,6 @@ fn change_servers(
         ));
     }
     Ok(removed)
-}
-
-/// Writes the gossip key from the `-encrypt` flag into `plan` and into all existing agent
-/// configuration files. Returns true if the key has changed.
-fn change_gossip_key(
-    out: &Folder,
-    plan: &mut ClusterPlan,
-    flags: &Parsed,
-) -> Result<bool, Failure> {
-    let Some(key) = flags.text("encrypt").filter(|key| *key != plan.gossip_key) else {
-        return Ok(false);
-    };
-    let is_valid = STANDARD
-        .decode(key)
-        .is_ok_and(|bytes| [16, 32].contains(&bytes.len()));
-    if !is_valid {
-        return Err(Failure::text(
-            "-encrypt needs 16 or 32 bytes in base64, as keygen prints",
-        ));
-    }
-    let server_folders = plan.servers.iter().map(|server| server_folder(server));
-    for name in server_folders.chain([CLIENTS.to_owned()]) {
-        let folder = out.subfolder(&name);
-        let Some(config) = folder.read(CONFIG)? else {
-            continue;
-        };
-        // Prefer the old gossip key from the file to the one in the saved settings, because
-        // somebody may have edited the file by hand.
-        let old_key = match find_setting::<String>(&config, "encrypt") {
-            Some((_, old_key)) if !old_key.is_empty() => old_key,
-            _ => plan.gossip_key.clone(),
-        };
-        folder.write(CONFIG, &config.replace(&old_key, key))?;
-    }
-    key.clone_into(&mut plan.gossip_key);
-    Ok(true)
 }
 
 /// Lists the changed directories, and tells the operator what to do with them.

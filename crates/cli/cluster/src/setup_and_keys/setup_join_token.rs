@@ -8,13 +8,13 @@
 use serde::Deserialize;
 use tribune_api::acl::Token;
 use tribune_cli_base::{Console, Failure, Parsed};
-use tribune_config::hcl;
 use uuid::Uuid;
 
 use super::setup::{CLIENTS, Folder};
 use super::setup_files::{
     CONFIG, ClusterPlan, FIRST_TOKENS, JOIN_TOKEN_DESCRIPTION, server_folder,
 };
+use super::setup_secrets::{self, Replacement};
 
 /// Returns the secret from the `-join-token` flag, if the flag is given.
 ///
@@ -78,35 +78,22 @@ pub(super) fn replace(out: &Folder, plan: &mut ClusterPlan, secret: Uuid) -> Res
     Ok(has_changed)
 }
 
-/// Replaces the join token in the file `name`, if that exists, and keeps the rest of its text.
-/// Returns true if the file has changed.
-///
-/// `find_secret` reads the old token from the file. The saved settings may have a different one,
-/// because somebody may have edited the file by hand.
+/// Replaces the join token in the file `name`, if that exists. Returns true if it has changed.
 fn replace_in_file(
     folder: &Folder,
     name: &str,
     secret: Uuid,
     find_secret: fn(&str) -> Option<String>,
 ) -> Result<bool, Failure> {
-    let Some(text) = folder.read(name)? else {
-        return Ok(false);
-    };
-    // Some editors put a byte order mark at the start of a file.
-    let found = find_secret(text.trim_start_matches('\u{feff}'));
-    let Some(old_secret) = found.filter(|old_secret| !old_secret.is_empty()) else {
-        return Err(Failure::text(format!(
+    match setup_secrets::replace(folder, name, &secret.to_string(), find_secret)? {
+        Replacement::Replaced => Ok(true),
+        Replacement::NoFile | Replacement::AlreadyNew => Ok(false),
+        Replacement::NoSecret => Err(Failure::text(format!(
             "-join-token: {} is damaged or contains no join token: correct or delete the file, \
              and run setup again",
             folder.0.join(name).display()
-        )));
-    };
-    let new_text = text.replace(&format!("\"{old_secret}\""), &format!("\"{secret}\""));
-    if new_text == text {
-        return Ok(false);
+        ))),
     }
-    folder.write(name, &new_text)?;
-    Ok(true)
 }
 
 /// Returns `auto_encrypt.token` from a client agent's configuration.
@@ -120,9 +107,7 @@ fn secret_in_config(text: &str) -> Option<String> {
         token: String,
     }
 
-    let settings = hcl::parse(text).ok()?.to_json();
-    let config = ClientConfig::deserialize(&settings).ok()?;
-    Some(config.auto_encrypt.token)
+    setup_secrets::decode_config(text).map(|config: ClientConfig| config.auto_encrypt.token)
 }
 
 /// Returns the secret of the join token from the file with a cluster's first tokens.
@@ -145,7 +130,8 @@ fn secret_in_first_tokens(text: &str) -> Option<String> {
 pub(super) fn advice(program: &str, out: &Folder) -> String {
     format!(
         "Wrote the new join token to {}.\n\
-         Copy that file to the client machines. Running agents need no restart.\n\
+         Copy that file to the client machines. Agents that have joined keep working,\n\
+         and read the new token at their next start.\n\
          The old token works until it is deleted with `{program} acl token delete`.\n",
         out.0.join(CLIENTS).join(CONFIG).display()
     )

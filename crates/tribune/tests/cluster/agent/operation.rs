@@ -167,6 +167,28 @@ fn reload_names_the_changed_keys_that_need_a_restart() {
     assert_eq!(reload_warnings(&tribune, &agent), "");
 }
 
+#[test]
+fn an_unknown_key_of_a_proxy_gets_a_warning_at_the_start_and_at_a_reload() {
+    let with_key = |key: &str| {
+        format!(
+            r#"service {{
+                 name = "web-proxy"
+                 kind = "connect-proxy"
+                 port = 21000
+                 proxy {{ destination_service_name = "web" config {{ {key} = "http" }} }}
+               }}"#
+        )
+    };
+    let folder = Folder::new();
+    folder.write(&with_key("protocl"));
+    let mut agent = folder.start();
+    agent.process.wait_for_log("Config.protocl").unwrap();
+
+    folder.write(&with_key("protokol"));
+    reload(&agent);
+    agent.process.wait_for_log("Config.protokol").unwrap();
+}
+
 /// Reads the list of services every millisecond. Returns the number of answers, or what was
 /// missing.
 struct Poller {

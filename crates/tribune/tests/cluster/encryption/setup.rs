@@ -242,6 +242,35 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
 }
 
 #[test]
+fn a_new_gossip_key_names_the_files_that_it_could_not_change() {
+    let dir = temp_dir();
+    let dir = dir.path();
+    run(dir, "setup -out=out -servers=a");
+    let of_server = dir.join("out/server-a/agent.hcl");
+    let edited_on_windows = std::fs::read_to_string(&of_server)
+        .unwrap()
+        .replace('\n', "\r\n");
+    std::fs::write(&of_server, format!("\u{feff}{edited_on_windows}")).unwrap();
+    let of_clients = dir.join("out/clients/agent.hcl");
+    let without_key = "# The gossip key is in another file.\ndatacenter = \"dc1\"\n";
+    std::fs::write(&of_clients, without_key).unwrap();
+
+    let said = run(dir, &format!("setup -out=out -encrypt={NEW_KEY}"));
+
+    assert!(said.contains("found no `encrypt` setting"), "{said}");
+    assert!(
+        said.contains("clients") && !said.contains("server-a"),
+        "{said}"
+    );
+    assert!(
+        std::fs::read_to_string(&of_server)
+            .unwrap()
+            .contains(NEW_KEY)
+    );
+    assert_eq!(std::fs::read_to_string(&of_clients).unwrap(), without_key);
+}
+
+#[test]
 fn a_company_ca_stays_and_signs_the_servers_again() {
     let dir = temp_dir();
     let servers = [1, 2].map(|host| Ipv4Addr::new(10, 0, 0, host));
