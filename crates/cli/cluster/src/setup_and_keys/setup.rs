@@ -176,7 +176,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named_servers, flags)?;
     let join_token = setup_join_token::from_flag(console, flags, &plan)?;
-    let key_change = setup_gossip_key::replace(&out, &mut plan, flags)?.filter(|_| !is_first_run);
+    let key_change = setup_gossip_key::replace(&out, &mut plan, flags)?;
+    let has_new_key = key_change.is_some() && !is_first_run;
     let is_join_token_changed = match join_token {
         Some(secret) => setup_join_token::replace(&out, &mut plan, secret)?,
         None => false,
@@ -204,7 +205,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // settings, finds the same changes to make, and completes them.
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
 
-    if let Some(key_change) = &key_change {
+    if has_new_key && let Some(key_change) = &key_change {
         console.print(&key_change.advice());
     }
     if has_new_join_token {
@@ -212,7 +213,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     // Without changed directories, `summary` says "Nothing to do". That would be wrong if the
     // gossip key, the join token or the primary datacenter has changed.
-    let has_other_changes = key_change.is_some() || has_new_join_token || primary_change.is_some();
+    let has_other_changes = has_new_key || has_new_join_token || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
             console.program(),
@@ -579,7 +580,7 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
         servers: servers.to_vec(),
         gossip_key: new_key(),
         dns_token: Uuid::new_v4(),
-        new_node_token: Uuid::new_v4(),
+        join_token: Uuid::new_v4(),
         recovery_token: Uuid::new_v4(),
     })
 }

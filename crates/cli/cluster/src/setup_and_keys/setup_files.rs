@@ -35,7 +35,8 @@ pub(super) struct ClusterPlan {
     pub gossip_key: String,
     pub dns_token: Uuid,
     /// The token with which a new client agent gets its certificate.
-    pub new_node_token: Uuid,
+    #[serde(rename = "new_node_token")]
+    pub join_token: Uuid,
     /// The servers' `agent_recovery` token. Older versions of Tribune did not save this field, so a
     /// random token is generated if it is missing.
     #[serde(default = "Uuid::new_v4")]
@@ -122,7 +123,7 @@ acl {{
     }
 
     pub fn client_config(&self) -> String {
-        let token = self.new_node_token;
+        let token = self.join_token;
         // In a secondary datacenter, a client agent's own ACL token is valid only in that
         // datacenter. So DNS gets a separate, global token, with which it can query the other
         // datacenters.
@@ -193,7 +194,7 @@ acl {{
                 "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
             }, {
                 "AccessorID": Uuid::new_v4(),
-                "SecretID": self.new_node_token,
+                "SecretID": self.join_token,
                 "Description": JOIN_TOKEN_DESCRIPTION,
                 "Policies": [{ "ID": policy }],
             }],

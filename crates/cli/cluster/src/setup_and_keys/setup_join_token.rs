@@ -66,7 +66,7 @@ fn is_operator_token(console: &Console, secret: &str) -> bool {
 /// Writes `secret` into `plan`, and into the existing files that hold the join token. Returns true
 /// if any of them had another token.
 pub(super) fn replace(out: &Folder, plan: &mut ClusterPlan, secret: Uuid) -> Result<bool, Failure> {
-    let mut has_changed = plan.new_node_token != secret;
+    let mut has_changed = plan.join_token != secret;
     has_changed |= replace_in_file(&out.subfolder(CLIENTS), CONFIG, secret, secret_in_config)?;
     // Servers that start without data create the tokens in this file, which would make the old
     // token valid again.
@@ -74,7 +74,7 @@ pub(super) fn replace(out: &Folder, plan: &mut ClusterPlan, secret: Uuid) -> Res
         let folder = out.subfolder(&server_folder(server));
         has_changed |= replace_in_file(&folder, FIRST_TOKENS, secret, secret_in_first_tokens)?;
     }
-    plan.new_node_token = secret;
+    plan.join_token = secret;
     Ok(has_changed)
 }
 

@@ -63,9 +63,17 @@ pub async fn healthy_agents(options: &Options, report: &mut Report) -> Result<()
         let without = measure(&servers, idle()).await?.percent();
         let comparisons = compare_clocks(&fleet.agents, turn);
         let with = measure(&servers, comparisons).await?.percent();
-        report.note("reports: CPU of all servers without them", "%", without);
-        report.note("reports: CPU of all servers with them", "%", with);
-        report.note("reports: with against without", "x", with / without);
+        report.note("reports: CPU of all servers when idle", "%", without);
+        report.note(
+            "reports: CPU of all servers with clock comparisons",
+            "%",
+            with,
+        );
+        report.note(
+            "reports: clock comparisons against idle",
+            "x",
+            with / without,
+        );
     }
     Ok(())
 }
