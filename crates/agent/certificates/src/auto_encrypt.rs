@@ -29,7 +29,6 @@ use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::{CertificateInfo, EarlyCertificate, OwnCertificate, Validity, built_in};
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
 use tribune_rpc::PortAccess;
-use tribune_state::acl::Denial;
 use tribune_state::mesh_ca::BACKDATING_S;
 use tribune_state::{Caller, Index, Source, query};
 
@@ -210,9 +209,7 @@ impl AutoEncrypt {
             .agent
             .permissions(self.access.agent_token(), Consistency::Stale);
         match permissions.await {
-            Err(ClusterError::Denied(Denial::UnknownToken)) => Cause::TokenNotFound {
-                token: TokenUse::Agent,
-            },
+            Err(ClusterError::Denied(denial)) => Cause::of_denial(&denial, TokenUse::Agent),
             _ => Cause::Unknown,
         }
     }

@@ -13,6 +13,7 @@ use tribune_api::acl::REASON_HEADER;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
 use tribune_cluster::ClusterError;
+use tribune_cluster::causes::cause_of_error;
 use tribune_config::acl_policy_parser::PolicyError;
 use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::{ErrorCause, Reply};
@@ -46,6 +47,8 @@ pub struct HttpError {
     pub unsupported: Option<Unsupported>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
+    /// The error of the cluster that has led to this one, unless that is a denial.
+    pub origin: Option<Box<ClusterError>>,
     /// The location of a mistake in a policy. It is sent in a header, because the body must match
     /// Consul's.
     pub hint: Option<Box<str>>,
@@ -73,6 +76,7 @@ impl HttpError {
             cause: None,
             unsupported: None,
             denial: None,
+            origin: None,
             hint: None,
         }
     }
@@ -180,18 +184,15 @@ impl HttpError {
 
     /// Describes the error for `tribune status`. Returns `None` if it is the client's own mistake.
     fn failure(&self) -> Option<Box<Failure>> {
-        let token = TokenUse::Request;
-        let cause = match (&self.denial, self.cause) {
-            (Some(denial), _) if denial.is_unknown_token() => Cause::TokenNotFound { token },
-            (Some(Denial::Missing(_) | Denial::ServersOnly), _) => {
-                Cause::PermissionDenied { token }
-            }
-            (_, Some(ErrorCause::MissingToken)) => return None,
-            (_, Some(ErrorCause::NoLeader | ErrorCause::LeadershipLost)) => Cause::NoLeader,
-            (_, Some(ErrorCause::DiskFull)) => Cause::DiskFull,
-            (_, Some(ErrorCause::Standby | ErrorCause::Stopping) | None) => {
-                self.cause_of_status()?
-            }
+        if self.cause == Some(ErrorCause::MissingToken) {
+            return None;
+        }
+        let cause_of_status = self.cause_of_status();
+        let cause = match (&self.denial, &self.origin) {
+            (Some(Denial::Disabled), _) | (None, None) => cause_of_status?,
+            (Some(denial), _) => Cause::of_denial(denial, TokenUse::Request),
+            (None, Some(_)) if cause_of_status.is_none() => return None,
+            (None, Some(origin)) => cause_of_error(origin, TokenUse::Request),
         };
         let error = self.text_for_operators();
         Some(Box::new(Failure { cause, error }))
@@ -307,7 +308,7 @@ impl From<ClusterError> for HttpError {
             lacks_leader: true,
             ..HttpError::internal(messages::NO_LEADER)
         };
-        match error {
+        let converted = match error {
             ClusterError::NoLeader => no_leader.because(ErrorCause::NoLeader),
             ClusterError::LeadershipLost => no_leader.because(ErrorCause::LeadershipLost),
             ClusterError::Standby => {
@@ -316,7 +317,7 @@ impl From<ClusterError> for HttpError {
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
                 HttpError::fault(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
-            ClusterError::Denied(denial) => denial.into(),
+            ClusterError::Denied(denial) => return denial.into(),
             ClusterError::TooLarge { .. } => {
                 HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
             }
@@ -341,6 +342,10 @@ impl From<ClusterError> for HttpError {
                 unsupported: Some(Unsupported::Request),
                 ..HttpError::internal(error.to_string())
             },
+        };
+        HttpError {
+            origin: Some(Box::new(error)),
+            ..converted
         }
     }
 }

@@ -1050,6 +1050,14 @@ components:
         Name:
           type: string
           description: Tells the activity from others of the same part, such as the name of a route.
+        Datacenter:
+          type: string
+          description: The datacenter of the service. Missing if that is the reporter's own.
+        IsInbound:
+          type: boolean
+          description: >-
+            True for mesh calls that the destination's proxy has counted. The caller's proxy counts
+            the same calls.
     AttemptCounts:
       type: object
       description: How often an activity was attempted.

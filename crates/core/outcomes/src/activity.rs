@@ -18,6 +18,13 @@ pub struct Activity {
     /// Tells the activity from others of the same part and service. See each [`Part`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
+    /// The datacenter of `service`, if that is not the reporter's own.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub datacenter: String,
+    /// True for [`Part::MeshCalls`] that the destination's proxy has counted. The caller's proxy
+    /// counts the same calls.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_inbound: bool,
 }
 
 impl Activity {
@@ -40,6 +47,22 @@ impl Activity {
     pub fn named(self, name: &str) -> Activity {
         Activity {
             name: name.to_owned(),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn in_datacenter(self, datacenter: &str) -> Activity {
+        Activity {
+            datacenter: datacenter.to_owned(),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn inbound(self) -> Activity {
+        Activity {
+            is_inbound: true,
             ..self
         }
     }

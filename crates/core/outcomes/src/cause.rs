@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tribune_state::acl::Denial;
 
 /// The longest error message that is kept. A report has room for about a hundred of them.
 const ERROR_BYTES_MAX: usize = 500;
@@ -112,6 +113,25 @@ pub enum Cause {
     Unknown,
 }
 
+impl Cause {
+    /// Returns the cause of a refusal by access control. `token` says which token the request had.
+    pub fn of_denial(denial: &Denial, token: TokenUse) -> Cause {
+        match denial {
+            Denial::UnknownToken | Denial::NotBootstrapped => Cause::TokenNotFound { token },
+            Denial::Missing(_) | Denial::ServersOnly => Cause::PermissionDenied { token },
+            Denial::Disabled => Cause::Unknown,
+        }
+    }
+
+    /// True if access control has refused a token.
+    pub fn is_denial(&self) -> bool {
+        matches!(
+            self,
+            Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }
+        )
+    }
+}
+
 /// Which token was used, so that the operator knows where to replace it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -142,6 +162,21 @@ mod tests {
         let json = r#"{"Cause": {"Code": "moon-phase", "Phase": 3}, "Error": "too bright"}"#;
         let failure: Failure = serde_json::from_str(json).unwrap();
         assert_eq!(failure, Failure::new(Cause::Unknown, &"too bright"));
+    }
+
+    #[test]
+    fn a_token_is_not_found_before_the_bootstrap_and_not_at_fault_without_access_control() {
+        let token = TokenUse::Dns;
+        let cause = |denial| Cause::of_denial(&denial, token);
+        assert_eq!(
+            cause(Denial::NotBootstrapped),
+            Cause::TokenNotFound { token }
+        );
+        assert_eq!(
+            cause(Denial::ServersOnly),
+            Cause::PermissionDenied { token }
+        );
+        assert_eq!(cause(Denial::Disabled), Cause::Unknown);
     }
 
     #[test]

@@ -38,10 +38,7 @@ pub(crate) fn failure(link: &ServerLink) -> Option<Failure> {
 pub(crate) async fn keep_recording(link: &ServerLink, tracker: Tracker) {
     let mut connections = link.has_found_server.subscribe();
     loop {
-        match failure(link) {
-            Some(Failure { cause, error }) => tracker.failed(cause, &error),
-            None => tracker.succeeded(),
-        }
+        tracker.record(failure(link));
         // A new connection is recorded at once, or its first report would say that there is none.
         let _ = timeout(RECORD_INTERVAL, connections.changed()).await;
     }

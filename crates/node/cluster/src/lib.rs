@@ -7,6 +7,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod causes;
 pub mod export;
 pub mod feed_streams;
 pub mod login;

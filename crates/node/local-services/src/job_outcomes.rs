@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tribune_agent_core::{AgentCore, CatalogItem, Input, ProbeResult, WriteResult};
 use tribune_cluster::ClusterError;
+use tribune_cluster::causes::cause_of_error;
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
 use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
-use tribune_state::acl::Denial;
 use tribune_state::ids::CheckId;
 use tribune_storage::DiskError;
 
@@ -29,24 +29,15 @@ impl Setback {
     /// Returns `None` if the error only says that the cluster has no leader to write to. A report
     /// needs a leader too, so it would always be outdated when it arrived.
     pub fn of_cluster(error: &ClusterError, token: TokenUse) -> Option<Setback> {
-        let cause = match error {
+        let failure = Failure::new(cause_of_error(error, token), error);
+        match error {
             ClusterError::NoLeader
             | ClusterError::LeadershipLost
             | ClusterError::Standby
-            | ClusterError::Stopping => return None,
-            ClusterError::Denied(denial) => {
-                let cause = match denial {
-                    Denial::UnknownToken => Cause::TokenNotFound { token },
-                    Denial::Missing(_) => Cause::PermissionDenied { token },
-                    _ => Cause::Unknown,
-                };
-                return Some(Setback::Rejected(Failure::new(cause, error)));
-            }
-            ClusterError::Overloaded | ClusterError::RateLimited => Cause::Overloaded,
-            // This includes a full disk, because that is the leader's and not this agent's.
-            _ => Cause::Unknown,
-        };
-        Some(Setback::Failed(Failure::new(cause, error)))
+            | ClusterError::Stopping => None,
+            ClusterError::Denied(_) => Some(Setback::Rejected(failure)),
+            _ => Some(Setback::Failed(failure)),
+        }
     }
 
     pub fn of_save(error: &DiskError) -> Setback {
@@ -111,11 +102,7 @@ impl JobOutcomes {
                 let message = format!("cannot read this node from the catalog: {error}");
                 self.catalog_reads.failed(cause, &message);
             }
-            (Input::Persisted(_), None) => self.saves.succeeded(),
-            (Input::Persisted(_), Some(setback)) => {
-                let Failure { cause, error } = setback.into_failure();
-                self.saves.failed(cause, &error);
-            }
+            (Input::Persisted(_), setback) => self.saves.record(setback.map(Setback::into_failure)),
             (Input::Probed(result), setback) => {
                 self.record_probe(core, result, setback.map(Setback::into_failure));
             }

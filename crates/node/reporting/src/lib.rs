@@ -6,18 +6,18 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod by_service;
 mod io_causes;
 mod port_test;
 mod registry;
 mod sender;
+mod table;
 mod tracker;
 
 pub use tribune_outcomes::{Activity, Cause, Failure, Part, TokenUse};
 
-pub use self::by_service::ServiceTrackers;
 pub use self::io_causes::{cause_of_file, cause_of_io};
 pub use self::port_test::{Port, PortTest};
 pub use self::registry::Outcomes;
 pub use self::sender::{Delivery, keep_reporting};
+pub use self::table::{TRACKERS_MAX, TrackerTable};
 pub use self::tracker::Tracker;

@@ -4,14 +4,15 @@
 //! Invariant: a test is harmless. It gives a TCP listener no connection, and asks DNS no question.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tribune_base::task::{boxed, spawn, spawn_blocking};
 use tribune_os::net::knock::knock;
-use tribune_outcomes::{Activity, Cause, Part};
+use tribune_outcomes::{Activity, Cause, Failure, Part};
 
 use crate::io_causes::cause_of_io;
 use crate::registry::Outcomes;
@@ -34,10 +35,20 @@ pub enum Port {
     Dns(SocketAddr),
 }
 
+impl Port {
+    /// Tests the port once, which takes up to two seconds. Returns the failure if the test proves
+    /// one. `purpose` names the port in the error, such as "HTTP".
+    pub async fn test(self, purpose: &str) -> Option<Failure> {
+        let result = spawn_blocking(move || test(self)).await.ok()?;
+        result.err()?.failure(purpose)
+    }
+}
+
 /// Tests a port every few seconds, until it is dropped. Drop it no later than the listener.
 #[derive(Debug)]
 pub struct PortTest {
     task: JoinHandle<()>,
+    last_failure: watch::Receiver<Option<Failure>>,
 }
 
 impl PortTest {
@@ -48,27 +59,39 @@ impl PortTest {
         let activity = Activity::of(Part::Listener)
             .for_service(service)
             .named(&address.to_string());
-        let tests = keep_testing(outcomes.tracker(activity), port, purpose.to_owned());
-        PortTest {
-            task: spawn(boxed(tests)),
-        }
+        PortTest::spawn(port, purpose, Some(outcomes.tracker(activity)))
+    }
+
+    /// Like [`PortTest::start`], for a process that passes on [`PortTest::failure`] by itself.
+    pub fn start_untracked(port: Port, purpose: &str) -> PortTest {
+        PortTest::spawn(port, purpose, None)
+    }
+
+    /// Returns the failure of the last test, or `None` if it passed or no test has ended yet.
+    pub fn failure(&self) -> Option<Failure> {
+        self.last_failure.borrow().clone()
+    }
+
+    fn spawn(port: Port, purpose: &str, tracker: Option<Tracker>) -> PortTest {
+        let purpose = purpose.to_owned();
+        let (results, last_failure) = watch::channel(None);
+        let task = spawn(boxed(async move {
+            loop {
+                sleep(TEST_PAUSE).await;
+                let failure = port.test(&purpose).await;
+                if let Some(tracker) = &tracker {
+                    tracker.record(failure.clone());
+                }
+                results.send_replace(failure);
+            }
+        }));
+        PortTest { task, last_failure }
     }
 }
 
 impl Drop for PortTest {
     fn drop(&mut self) {
         self.task.abort();
-    }
-}
-
-async fn keep_testing(tracker: Tracker, port: Port, purpose: String) {
-    loop {
-        sleep(TEST_PAUSE).await;
-        match spawn_blocking(move || test(port)).await {
-            Ok(Ok(())) => tracker.succeeded(),
-            Ok(Err(failed)) => failed.report(&tracker, &purpose),
-            Err(_) => return,
-        }
     }
 }
 
@@ -79,20 +102,17 @@ struct FailedTest {
 }
 
 impl FailedTest {
-    fn report(&self, tracker: &Tracker, purpose: &str) {
+    fn failure(&self, purpose: &str) -> Option<Failure> {
         let FailedTest {
             protocol,
             address,
             error,
         } = self;
-        let Some(cause) = cause_of(error) else {
-            return;
-        };
         let message = format!(
             "cannot reach the {purpose} port {address} over {protocol} from its own machine: \
              {error}"
         );
-        tracker.failed(cause, &message);
+        Some(Failure::new(cause_of(error)?, &message))
     }
 }
 
@@ -117,10 +137,9 @@ fn test(port: Port) -> Result<(), FailedTest> {
 
 /// Returns the address at which a program on this machine reaches a listener.
 fn local_address_of(mut listening: SocketAddr) -> SocketAddr {
-    match listening.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => listening.set_ip(Ipv4Addr::LOCALHOST.into()),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => listening.set_ip(Ipv6Addr::LOCALHOST.into()),
-        _ => {}
+    // A listener on `::` serves IPv4 too, which most clients use.
+    if listening.ip().is_unspecified() {
+        listening.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     listening
 }
@@ -140,7 +159,7 @@ fn ask_dns_status(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Returns `None` if the error says nothing about the port, as on a machine without `::1`.
+/// Returns `None` if the error says nothing about the port, as when the address has been removed.
 fn cause_of(error: &io::Error) -> Option<Cause> {
     // The listener is open, so only a filter can drop or refuse a packet on its way.
     if error.kind() == ErrorKind::PermissionDenied {
@@ -164,6 +183,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         assert!(test(Port::Tcp((Ipv4Addr::UNSPECIFIED, port).into())).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_untracked_test_holds_its_last_failure() {
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut test = PortTest::start_untracked(Port::Dns(silent.local_addr().unwrap()), "DNS");
+        assert_eq!(test.failure(), None);
+        test.last_failure.changed().await.unwrap();
+        assert_eq!(test.failure().unwrap().cause, Cause::PortBlocked);
     }
 
     #[test]

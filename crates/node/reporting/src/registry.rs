@@ -37,7 +37,7 @@ impl Default for Registry {
 
 impl Outcomes {
     /// Returns the tracker of an activity, and creates it if needed. This takes a lock, so keep the
-    /// tracker. For activities that clients can name, use [`crate::ServiceTrackers`], which has a
+    /// tracker. For activities that clients can name, use [`crate::TrackerTable`], which has a
     /// limit.
     pub fn tracker(&self, activity: Activity) -> Tracker {
         let mut registry = self.registry();

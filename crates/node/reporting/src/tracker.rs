@@ -63,6 +63,14 @@ impl Tracker {
         self.add(counts, Some(Failure::new(cause, error)));
     }
 
+    /// Counts one attempt, which has succeeded unless there is a `failure`.
+    pub fn record(&self, failure: Option<Failure>) {
+        match failure {
+            Some(Failure { cause, error }) => self.failed(cause, &error),
+            None => self.succeeded(),
+        }
+    }
+
     /// Adds outcomes that were counted elsewhere, such as in a proxy. `last_failure` describes the
     /// last of the failures, which count as later than the successes.
     pub fn add(&self, counts: Counts, last_failure: Option<Failure>) {
@@ -107,5 +115,11 @@ impl Tracker {
     fn state(&self) -> MutexGuard<'_, State> {
         let state = self.shared.state.lock();
         state.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsRef<Tracker> for Tracker {
+    fn as_ref(&self) -> &Tracker {
+        self
     }
 }

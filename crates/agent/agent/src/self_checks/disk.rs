@@ -40,10 +40,7 @@ pub async fn keep_testing_data_dir(path: PathBuf, monitor: DirMonitor, outcomes:
             return;
         };
         directory = returned;
-        match result {
-            Ok(()) => tracker.succeeded(),
-            Err(Failure { cause, error }) => tracker.failed(cause, &error),
-        }
+        tracker.record(result.err());
     }
 }
 

@@ -2,72 +2,43 @@
 //!
 //! A server may serve thousands of agents, so an agent is tracked only from its first failure on.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{PoisonError, RwLock};
-use std::time::Duration;
 
-use tokio::time::Instant;
 use tribune_consul_wire::RpcError;
-use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
+use tribune_reporting::{
+    Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker, TrackerTable,
+};
 use tribune_state::acl::{Denial, DenialKind};
-
-/// Limits the agents that are tracked. A report has no room for more failures than this anyway.
-const AGENTS_MAX: usize = 100;
-/// An agent without a failure for this long gives its place to another one.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The trackers of the agents whose calls have failed, by their addresses.
 pub(super) struct AgentOutcomes {
-    outcomes: Outcomes,
-    agents: RwLock<HashMap<IpAddr, TrackedAgent>>,
-}
-
-struct TrackedAgent {
-    tracker: Tracker,
-    failed_at: Instant,
+    agents: TrackerTable<IpAddr>,
 }
 
 impl AgentOutcomes {
     pub fn new(outcomes: &Outcomes) -> AgentOutcomes {
         AgentOutcomes {
-            outcomes: outcomes.clone(),
-            agents: RwLock::default(),
+            agents: TrackerTable::new(outcomes),
         }
     }
 
     pub fn count_success(&self, address: IpAddr) {
-        let agents = self.agents.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(agent) = agents.get(&address) {
-            agent.tracker.succeeded();
-        }
+        self.agents.with_existing(&address, Tracker::succeeded);
     }
 
-    /// `node` searches for the agent's name, and is called only for an agent's first failure.
+    /// `node` searches for the agent's name, and is called only if the agent is not tracked yet.
     pub fn count_failure(
         &self,
         address: IpAddr,
         failure: Failure,
         node: impl FnOnce() -> Option<String>,
     ) {
-        let now = Instant::now();
-        let mut agents = self.agents.write().unwrap_or_else(PoisonError::into_inner);
-        if !agents.contains_key(&address) {
-            agents.retain(|_, agent| now - agent.failed_at < FORGET_AFTER);
-            if agents.len() >= AGENTS_MAX {
-                return;
-            }
-        }
-        let agent = agents.entry(address).or_insert_with(|| {
+        let activity = || {
             let name = node().unwrap_or_else(|| address.to_string());
-            let activity = Activity::of(Part::ConsulAgent).named(&name);
-            TrackedAgent {
-                tracker: self.outcomes.tracker(activity),
-                failed_at: now,
-            }
-        });
-        agent.failed_at = now;
-        agent.tracker.failed(failure.cause, &failure.error);
+            Activity::of(Part::ConsulAgent).named(&name)
+        };
+        self.agents
+            .with(&address, activity, |tracker| tracker.record(Some(failure)));
     }
 }
 

@@ -8,17 +8,17 @@
 //! Access control hides instances without an error. So the task `explain_empty_answers` checks the
 //! DNS token before it counts an empty answer, and no client waits for that.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
+use tribune_cluster::causes::{cause_in, cause_of_no_answer};
 use tribune_cluster::{Cluster, ClusterError, Consistency};
 use tribune_reporting::{
-    Activity, Cause, Failure, Outcomes, Part, ServiceTrackers, TokenUse, Tracker,
+    Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker, TrackerTable,
 };
-use tribune_sorted::SortedMap;
 use tribune_state::acl::{Access, Denial, Resource, Rule};
 use tribune_state::{Caller, Permissions};
 
@@ -31,15 +31,12 @@ use crate::source::{Outdated, Source};
 const EMPTY_ANSWERS_MAX: usize = 1024;
 /// How long the check of the token may take. A client agent may have to ask a server for it.
 const TOKEN_CHECK_TIME_MAX: Duration = Duration::from_secs(1);
-/// Limits the datacenters that are counted separately, because clients can invent their names.
-const DATACENTERS_MAX: usize = 100;
 
 /// The trackers of all DNS listeners of an agent.
 pub struct LookupOutcomes {
     cluster: Arc<dyn Cluster>,
-    outcomes: Outcomes,
-    services: ServiceTrackers,
-    datacenters: Mutex<SortedMap<String, Tracker>>,
+    services: TrackerTable<String>,
+    datacenters: TrackerTable<String>,
     /// Counts the lookups that name no service, such as those of nodes and addresses.
     other_names: Tracker,
     /// Counts only failures: the errors of the sockets, which lose questions before they are read.
@@ -85,9 +82,8 @@ impl LookupOutcomes {
         let (empty_answers, queue) = mpsc::channel(EMPTY_ANSWERS_MAX);
         let lookups = LookupOutcomes {
             cluster,
-            outcomes: outcomes.clone(),
-            services: ServiceTrackers::new(outcomes, Part::Dns),
-            datacenters: Mutex::default(),
+            services: TrackerTable::new(outcomes),
+            datacenters: TrackerTable::new(outcomes),
             other_names: outcomes.tracker(Activity::of(Part::Dns)),
             sockets: outcomes.tracker(Activity::of(Part::Dns).named("sockets")),
             empty_answers,
@@ -107,7 +103,7 @@ impl LookupOutcomes {
         if let Lookup::Elsewhere(label, _) = lookup {
             let exists = matches!(source.fetched.datacenters.get(label), Some(Some(_)));
             if exists {
-                self.datacenter(label).succeeded();
+                self.with_datacenter(label, Tracker::succeeded);
             }
             return None;
         }
@@ -116,12 +112,10 @@ impl LookupOutcomes {
             return None;
         };
         if selection.instances == Instances::Usable {
-            let mut kept = None;
-            self.services.with(&selection.service, |tracker| {
+            return self.with_service(&selection.service, |tracker| {
                 tracker.succeeded();
-                kept = Some(tracker.clone());
+                tracker.clone()
             });
-            return kept;
         }
 
         let empty = EmptyAnswer {
@@ -147,9 +141,9 @@ impl LookupOutcomes {
         };
         match lookup {
             Lookup::Service { service, .. } | Lookup::Ingress(service) => {
-                self.services.with(service.as_str(), count);
+                self.with_service(service.as_str(), count);
             }
-            Lookup::Elsewhere(label, _) => count(&self.datacenter(label)),
+            Lookup::Elsewhere(label, _) => self.with_datacenter(label, count),
             // Without a server, the agent does not know which service a prepared query selects.
             Lookup::Prepared(_)
             | Lookup::Virtual(_)
@@ -161,20 +155,13 @@ impl LookupOutcomes {
         }
     }
 
-    fn datacenter(&self, name: &str) -> Tracker {
-        let mut known = self
-            .datacenters
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if let Some(tracker) = known.get(name) {
-            return tracker.clone();
-        }
-        if known.len() >= DATACENTERS_MAX {
-            return self.other_names.clone();
-        }
-        let tracker = self.outcomes.tracker(lookups_in(name));
-        known.insert(name.to_owned(), tracker.clone());
-        tracker
+    fn with_service<T>(&self, service: &str, count: impl FnOnce(&Tracker) -> T) -> Option<T> {
+        let activity = || Activity::of(Part::Dns).for_service(service);
+        self.services.with(service, activity, count)
+    }
+
+    fn with_datacenter(&self, name: &str, count: impl FnOnce(&Tracker)) {
+        self.datacenters.with(name, || lookups_in(name), count);
     }
 
     /// Counts each empty answer in `queue`, with the cause that the permissions of its token show.
@@ -207,7 +194,7 @@ impl LookupOutcomes {
             return;
         };
         debug!(%name, ?cause, reason, "a DNS lookup found no instance");
-        self.services.with(&selection.service, |tracker| {
+        self.with_service(&selection.service, |tracker| {
             tracker.failed(cause, &format_args!("{name} has no records: {reason}"));
         });
     }
@@ -215,7 +202,7 @@ impl LookupOutcomes {
     /// Describes why the agent does not answer from the data that it has.
     pub fn failure_of_outdated(&self, outdated: Outdated) -> Failure {
         let cause = match outdated {
-            Outdated::TooOld => self.cause_without_leader(),
+            Outdated::TooOld => cause_of_no_answer(&*self.cluster, None),
             Outdated::Superseded => Cause::Unknown,
         };
         Failure::new(cause, &outdated.reason())
@@ -223,27 +210,18 @@ impl LookupOutcomes {
 
     /// Describes why the servers in `scope` have not provided data.
     pub fn failure_of_fetch(&self, scope: &Scope, error: &FetchError) -> Failure {
-        let token = TokenUse::Dns;
+        let cluster = &*self.cluster;
+        let remote = match scope {
+            Scope::Remote(datacenter) => Some(datacenter.as_str()),
+            Scope::Home | Scope::All => None,
+        };
         let cause = match error {
-            FetchError::Cluster(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
-                Cause::TokenNotFound { token }
-            }
-            FetchError::Cluster(ClusterError::Denied(Denial::Missing(_))) => {
-                Cause::PermissionDenied { token }
-            }
-            FetchError::Cluster(
-                ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited,
-            ) => Cause::Overloaded,
-            FetchError::Unanswered(datacenter) => Cause::DatacenterUnreachable {
-                datacenter: datacenter.clone(),
+            FetchError::Cluster(error) => cause_in(cluster, remote, error, TokenUse::Dns),
+            FetchError::Unanswered(datacenter) => cause_of_no_answer(cluster, Some(datacenter)),
+            FetchError::TimedOut => match cause_of_no_answer(cluster, remote) {
+                Cause::NoLeader if cluster.contact().known_leader => Cause::TimedOut,
+                cause => cause,
             },
-            FetchError::TimedOut
-            | FetchError::Cluster(
-                ClusterError::NoLeader
-                | ClusterError::LeadershipLost
-                | ClusterError::NoPathToDatacenter,
-            ) => self.cause_of_silence(scope, error),
-            FetchError::Cluster(_) => Cause::Unknown,
         };
         match error {
             // The whole denial names the token, and what it may not read.
@@ -255,28 +233,6 @@ impl LookupOutcomes {
                 Failure::new(cause, &text)
             }
             _ => Failure::new(cause, error),
-        }
-    }
-
-    fn cause_of_silence(&self, scope: &Scope, error: &FetchError) -> Cause {
-        // The local servers tell the agent how to reach another datacenter, so they come first.
-        if self.cluster.reaches_no_server() {
-            return Cause::NoServers;
-        }
-        match (scope, error) {
-            (Scope::Remote(datacenter), _) => Cause::DatacenterUnreachable {
-                datacenter: datacenter.clone(),
-            },
-            (_, FetchError::TimedOut) if self.cluster.contact().known_leader => Cause::TimedOut,
-            _ => Cause::NoLeader,
-        }
-    }
-
-    fn cause_without_leader(&self) -> Cause {
-        if self.cluster.reaches_no_server() {
-            Cause::NoServers
-        } else {
-            Cause::NoLeader
         }
     }
 }

@@ -217,10 +217,7 @@ impl Forwarder {
                 }
             }
         }
-        match last_failure {
-            Some(Failure { cause, error }) if !is_served => self.tracker.failed(cause, &error),
-            _ => self.tracker.succeeded(),
-        }
+        self.tracker.record(last_failure.filter(|_| !is_served));
 
         let was_failing = self.is_failing.swap(is_failing, Ordering::Relaxed);
         if was_failing != is_failing {

@@ -26,12 +26,13 @@ use hyper::header::{HeaderName, HeaderValue};
 use tribune_api::messages;
 use tribune_api::operator::datacenter::ALL_DATACENTERS;
 use tribune_cluster::Pending;
+use tribune_cluster::causes::cause_in;
 use tribune_http_server::Reply;
 use tribune_http_server::mux::Matched;
 use tribune_http_server::params::{decode_percent, is_printable, shown_target};
 use tribune_http_server::reply::accepts_gzip;
 use tribune_log::request_id;
-use tribune_outcomes::Cause;
+use tribune_outcomes::TokenUse;
 use tribune_state::acl::Denial;
 
 use crate::audit_lines::AuditedRequest;
@@ -231,7 +232,7 @@ fn answer_route<'a>(
     async move {
         let mut reply = match answering.await {
             Ok(reply) => reply,
-            Err(error) => Box::pin(explained(api, Err(error))).await,
+            Err(error) => Box::pin(explained(api, api, Err(error))).await,
         };
         if route.pattern.starts_with("/v1/") {
             reply.headers.insert(DEFAULT_POLICY, default_policy(api));
@@ -314,14 +315,14 @@ async fn run_remote(
         // The requested datacenter does not exist, and Consul's response to that differs between
         // endpoints. So call the route's handler anyway, which produces the right error from the
         // `dc` parameter.
-        Ok(None) => return explained(home, run(home, route, action, call).await).await,
-        Err(error) => return explained(home, Err(error)).await,
+        Ok(None) => return explained(home, home, run(home, route, action, call).await).await,
+        Err(error) => return explained(home, home, Err(error)).await,
     };
     let answer = match other_datacenter::prepare(&api, route).await {
         Ok(()) => run(&api, route, action, call).await,
         Err(error) => Err(error),
     };
-    explained(&api, answer).await
+    explained(home, &api, answer).await
 }
 
 /// Applies `discovery_max_stale` to reads of catalog and health without a consistency mode.
@@ -353,26 +354,19 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
     Reply::text(StatusCode::OK, messages::UI_DISABLED)
 }
 
-/// Converts a handler's result to a reply, and adds the cause to a "no leader" error.
-async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
-    let mut reply = api.explain(answer).await.unwrap_or_else(Reply::from);
-    if let Some(failure) = &mut reply.failure
-        && failure.cause == Cause::NoLeader
-    {
-        failure.cause = cause_without_leader(api);
+/// Converts a handler's result to a reply, and adds the cause to an error of the cluster. `home` is
+/// this agent's own API, and `api` that of the datacenter which has got the request.
+async fn explained(home: &Api, api: &Api, answer: Result<Reply, HttpError>) -> Reply {
+    let mut error = match api.explain(answer).await {
+        Ok(reply) => return reply,
+        Err(error) => error,
+    };
+    let origin = error.origin.take();
+    let mut reply = Reply::from(error);
+    if let (Some(failure), Some(origin)) = (&mut reply.failure, origin) {
+        let datacenter = api.config.node.datacenter.as_str();
+        let remote = api.membership.is_remote.then_some(datacenter);
+        failure.cause = cause_in(&*home.cluster, remote, &origin, TokenUse::Request);
     }
     reply
-}
-
-/// Tells apart the situations that all produce the error "no leader".
-fn cause_without_leader(api: &Api) -> Cause {
-    if api.membership.is_remote {
-        Cause::DatacenterUnreachable {
-            datacenter: api.config.node.datacenter.clone(),
-        }
-    } else if api.cluster.reaches_no_server() {
-        Cause::NoServers
-    } else {
-        Cause::NoLeader
-    }
 }
