@@ -116,7 +116,8 @@ const FOR_PAGES = {
 /** Asks early, so that event handlers find the answers too. */
 export const loadPagePermissions = () => Object.values(FOR_PAGES).forEach(isAllowed);
 
-/** Both are false until the answer has come. @param {keyof typeof FOR_PAGES} name */
+/** `may` and `lacks` are not opposites: both are false until the answer has come.
+ * @param {keyof typeof FOR_PAGES} name */
 export const may = (name) => isAllowed(FOR_PAGES[name]) === true;
 /** @param {keyof typeof FOR_PAGES} name */
 export const lacks = (name) => isAllowed(FOR_PAGES[name]) === false;
@@ -135,6 +136,7 @@ export function canWrite(permissions) {
   return rest.includes(undefined) ? undefined : false;
 }
 
-/** An editor that the address asks for opens at once, and closes if the token may not write.
+/** If the URL asks for an editor, it opens before the permission is known, and closes if the token
+ * may not write.
  * @param {Permission} permission */
 export const opensEditor = (permission) => canWrite(permission) !== false;

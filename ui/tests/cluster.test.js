@@ -123,7 +123,9 @@ test('the load balancer says why an instance gets no requests, since when, and u
   backends[1].close().closeAllConnections();
   await until('the failure is shown', async () => {
     await answers();
-    return /failed: .*since \d.*tried again/.test(await page.locator('main').innerText());
+    return /failed, and gets requests again in \d+ s: .*since \d/.test(
+      await page.locator('main').innerText(),
+    );
   });
   const other = await open(browser, servers[0], 'dc1/balancers?node=c1', { token: ROOT_TOKEN });
   await other.sees('web-2');

@@ -30,12 +30,12 @@ const columns = (at) => [
   { title: 'p99', class: 'number wide', cell: (row) => milliseconds(row.P99) },
 ];
 
-/** Those that get no requests come first. With `from`, the page has a pager.
+/** Those that get no requests come first. `from` is the pager's offset, if there is a pager.
  * @param {{balancer: Balancer, place: string, at: number, from?: number}} props */
 export function BalancedInstances({ balancer: { Service, Filter, Instances }, place, at, from }) {
   const out = Instances.filter((instance) => instance.Out);
   const working = Instances.filter((instance) => !instance.Out);
-  const rows = [...out, ...working].slice(from).slice(0, INSTANCE_ROWS_MAX);
+  const rows = [...out, ...working].slice(from ?? 0).slice(0, INSTANCE_ROWS_MAX);
   const rest = from === undefined ? Instances.length - rows.length : 0;
   return html`
     <section class="dense">

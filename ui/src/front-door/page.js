@@ -6,9 +6,10 @@ import { RoutePage } from './route.js';
 import { RoutesPage } from './routes.js';
 
 export function BalancersSection() {
-  const origin = param('origin');
-  const routes = origin ? RoutePage : RoutesPage;
+  const routeId = param('origin');
+  const isAboutRoutes = route.value.rest[0] === 'routes';
+  const PageOfRoutes = routeId ? RoutePage : RoutesPage;
   return html`
-    <${route.value.rest[0] === 'routes' ? routes : BalancersPage} key=${origin} origin=${origin} />
+    <${isAboutRoutes ? PageOfRoutes : BalancersPage} key=${routeId} origin=${routeId} />
   `;
 }

@@ -125,7 +125,7 @@ export function partName(part) {
     case 'disk':
       return t('writing to the disk');
     case 'clock':
-      return t('keeping the time');
+      return t('comparing the clock');
     case 'reload':
       return t('reloading the configuration');
     case 'certificate':

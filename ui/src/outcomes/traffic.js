@@ -4,7 +4,7 @@ import { neutral, state } from '../parts/basics.js';
 import { number, relative, t, user } from '../text.js';
 import { observedCause } from './causes.js';
 
-/** The agent cuts errors at this length too. */
+/** The agent cuts errors at 500 bytes, so this hides nothing. */
 const ERROR_CHARS_MAX = 600;
 
 /** @param {ActivityReport[]} reports @returns {Attempts} */
@@ -13,11 +13,18 @@ export const totalOf = (reports) => ({
   Failures: reports.reduce((sum, report) => sum + report.Minute.Failures, 0),
 });
 
+/** As in the diagnosis, failing requests are critical if at least half of them fail.
+ * @param {ActivityReport[]} reports */
+export const severityOf = (reports) =>
+  reports.some(({ Failing }) => Failing && 2 * Failing.Recent.Failures >= Failing.Recent.Attempts)
+    ? 'critical'
+    : 'warning';
+
 /** Failures that the diagnosis does not count as a problem are not an alarm here either.
  * @param {ActivityReport[]} reports */
 export function trafficState(reports) {
   const { Attempts, Failures } = totalOf(reports);
-  if (reports.some((report) => report.Failing)) return state('critical', t('failing'));
+  if (reports.some((report) => report.Failing)) return state(severityOf(reports), t('failing'));
   if (!Attempts) return neutral(t('no requests'));
   return Failures ? neutral(t('some errors')) : state('passing', t('working'));
 }

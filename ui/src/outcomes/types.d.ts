@@ -11,7 +11,13 @@ type OutcomeCause = {
 };
 type Attempts = { Attempts: number; Failures: number };
 type ActivityReport = {
-  Activity: { Part: string; Service?: string; Name?: string };
+  Activity: {
+    Part: string;
+    Service?: string;
+    Name?: string;
+    Datacenter?: string;
+    IsInbound?: boolean;
+  };
   Minute: Attempts;
   LastFailure?: { Failure: { Cause: OutcomeCause; Error: string }; AgeMs: number };
   /** Only if the failures have lasted long enough to be a problem. */

@@ -8,7 +8,7 @@ import {
 } from '../front-door/doors.js';
 import { html } from '../lib.js';
 import { observedCause, partName } from '../outcomes/causes.js';
-import { rawError, trafficColumns, trafficState } from '../outcomes/traffic.js';
+import { rawError, severityOf, trafficColumns, trafficState } from '../outcomes/traffic.js';
 import { neutral, nodeAnchor, note, refusal } from '../parts/basics.js';
 import { PAGE_ROWS, Table } from '../parts/table.js';
 import { rich, t, user } from '../text.js';
@@ -17,18 +17,21 @@ import { sectionHead } from './section.js';
 /** One activity of one agent or balancer.
  * @typedef {{key: string, node: string, reports: [ActivityReport], ageMs: number, isSilent: boolean}} RequestRow */
 
-/** Those that fail come first. @param {ActivityList | undefined} list @returns {RequestRow[]} */
+/** Those that fail come first. A service of that name in another datacenter is another service.
+ * @param {ActivityList | undefined} list @returns {RequestRow[]} */
 function rowsOf(list) {
   const rows = (list?.Reports ?? []).flatMap(({ Report, AgeMs, IsSilent }) =>
-    (Report.Activities ?? []).map(
-      /** @returns {RequestRow} */ (report) => ({
-        key: JSON.stringify([Report.Reporter, report.Activity]),
-        node: Report.Reporter.Node,
-        reports: [report],
-        ageMs: AgeMs,
-        isSilent: IsSilent,
-      }),
-    ),
+    (Report.Activities ?? [])
+      .filter(({ Activity }) => !Activity.Datacenter)
+      .map(
+        /** @returns {RequestRow} */ (report) => ({
+          key: JSON.stringify([Report.Reporter, report.Activity]),
+          node: Report.Reporter.Node,
+          reports: [report],
+          ageMs: AgeMs,
+          isSilent: IsSilent,
+        }),
+      ),
   );
   return rows.sort((one, other) => Number(isFailing(other)) - Number(isFailing(one)));
 }
@@ -51,7 +54,7 @@ export function failingRequests(list) {
     const failure = first.reports[0].LastFailure?.Failure;
     const values = { part: partName(partOf(first)), node: nodeAnchor(first.node) };
     return html`
-      <div class="notice critical">
+      <div class="notice ${severityOf(group.flatMap((row) => row.reports))}">
         <p>
           ${rich('Failing on {node}: {part}.', values)}${' '}${failure && observedCause(failure.Cause)}${' '}
           <a href="#requests">${t('Show the requests')}</a>
@@ -69,7 +72,11 @@ export function recentRequests(loaded) {
   const columns = [
     {
       title: t('what'),
-      cell: ({ reports: [{ Activity }] }) => [partName(Activity.Part), note(Activity.Name)],
+      cell: ({ reports: [{ Activity }] }) => [
+        partName(Activity.Part),
+        note(Activity.Name),
+        note(Activity.IsInbound && t('counted where they arrive')),
+      ],
     },
     { title: t('node'), cell: (row) => nodeAnchor(row.node) },
     {

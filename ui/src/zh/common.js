@@ -82,7 +82,6 @@ export default {
   'Deregister': '注销',
   'failed': '失败',
   'since {time}': '自 {time} 起',
-  'tried again {when}': '{when}重试',
   'instance': '实例',
   'node': '节点',
   'address': '地址',
