@@ -281,7 +281,9 @@ paths:
         of the last minute have ended. `tribune why connection` uses this endpoint.
 
         You can send the request to any agent in the node's datacenter. The token needs read access
-        to the node, to the proxy and to the destination.
+        to the node, to the proxy and to the destination. The response is empty unless the token
+        may also read all nodes, the calling service and the destination's intentions. It leaves
+        out targets whose service or intentions the token may not read.
       parameters:
         - name: node
           in: path

@@ -39,6 +39,9 @@ fn a_probe_stops_at_the_stage_that_fails_and_sends_the_application_nothing() {
     let up_to_tls = "listener:passed instance:passed tcp:passed tls:passed";
     let allowed = format!("{up_to_tls} intention:passed");
     await_probe(at, "db", &format!("{allowed} application:failed"));
+    let text = cli(at, "why connection", "web db").unwrap_err();
+    let dialled = format!("cannot connect to its application at 127.0.0.1:{port}");
+    assert!(text.contains(&dialled), "{text}");
 
     let application = TcpListener::bind(local(port)).unwrap();
     await_probe(at, "db", &format!("{allowed} application:passed"));
@@ -123,4 +126,45 @@ fn a_probe_from_another_node_needs_the_permission_to_act_for_the_source() {
         send(server.http, reader, "POST", path, "").unwrap().status,
         403
     );
+
+    let token_with = |name: &str, rules: &str| {
+        let policy = json!({ "Name": name, "Rules": rules }).to_string();
+        eventually(server.http, "root", "PUT", "/v1/acl/policy", &policy);
+        let token = json!({ "Policies": [{ "Name": name }] }).to_string();
+        let token = eventually(server.http, "root", "PUT", "/v1/acl/token", &token);
+        token["SecretID"].as_str().unwrap().to_owned()
+    };
+    let inspect = |token: &str| eventually(server.http, token, "GET", path, "");
+    let all_nodes = r#"node_prefix "" { policy = "read" }"#;
+    let web = r#"service_prefix "web" { policy = "write" }"#;
+    let db = r#"service "db" { policy = "read" }"#;
+    let one_node = r#"node "client" { policy = "read" }"#;
+    let only_sidecar = r#"service "web-sidecar-proxy" { policy = "write" }"#;
+    let no_intentions = r#"service "db" { policy = "read" intentions = "deny" }"#;
+    for (name, rules) in [
+        ("one-node", [one_node, web, db]),
+        ("only-sidecar", [all_nodes, only_sidecar, db]),
+        ("no-intentions", [all_nodes, web, no_intentions]),
+    ] {
+        let token = token_with(name, &rules.join("\n"));
+        assert_eq!(inspect(&token)["Upstreams"], json!([]), "{name}");
+        let probe = send(server.http, &token, "POST", path, "").unwrap();
+        assert_eq!(probe.status, 403, "{name}");
+    }
+
+    // Calls to `db` now go to a service that the token may not read.
+    let token = token_with("enough", &[all_nodes, web, db].join("\n"));
+    let target_of = |token: &str| inspect(token)["Upstreams"][0]["Targets"][0]["Service"].clone();
+    assert_eq!(target_of(&token), "db");
+    let redirect =
+        json!({ "Kind": "service-resolver", "Name": "db", "Redirect": { "Service": "secret" } });
+    eventually(
+        server.http,
+        "root",
+        "PUT",
+        "/v1/config",
+        &redirect.to_string(),
+    );
+    wait_until_equal("the redirect", &json!("secret"), || Ok(target_of("root"))).unwrap();
+    assert_eq!(target_of(&token), Value::Null);
 }
