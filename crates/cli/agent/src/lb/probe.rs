@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::Error::InvalidCertificate;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
+use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
 use tribune_balancer::matcher::url::Url;
 use tribune_cli_base::Failure;
@@ -66,7 +68,8 @@ impl Probe {
         steps
     }
 
-    /// Adds the steps that have passed to `steps`, and returns the last step.
+    /// Adds the steps that have passed to `steps`, and returns the last step. Either variant may
+    /// hold a failed step: `Err` only lets `?` end the probe early.
     fn run(
         &self,
         report: &UrlReport,
@@ -163,7 +166,7 @@ fn listener_address(listen: &str, machine: &str) -> io::Result<SocketAddr> {
     if listen.ip().is_unspecified() {
         return Ok(on_machine);
     }
-    // Only an address of this machine can be bound.
+    // Binding succeeds only if `machine` is this machine.
     if UdpSocket::bind((on_machine.ip(), 0)).is_ok() {
         return Ok(listen);
     }
@@ -271,10 +274,11 @@ impl Response {
     /// Adds the stages that the probe has passed to `steps`, and returns the one where it ended.
     fn judge(self, report: &UrlReport, steps: &mut Vec<ProbeStep>) -> ProbeStep {
         let Response { status, stage, .. } = self;
-        if stage > Some(FrontDoorStage::Route) {
+        let has_passed = |earlier| stage.is_some_and(|last| last > earlier);
+        if has_passed(FrontDoorStage::Route) {
             steps.push(ProbeStep::passed(Stage::Route, "found"));
         }
-        if stage > Some(FrontDoorStage::Middleware) {
+        if has_passed(FrontDoorStage::Middleware) {
             steps.push(ProbeStep::passed(Stage::Middleware, "passed"));
         }
         let explanation = &report.explanation;
@@ -282,7 +286,11 @@ impl Response {
             explanation.outcome == Outcome::Respond && explanation.status == Some(status.as_u16());
         let is_refused = status.as_u16() >= 400 && !is_fixed_response;
         // An application may refuse a path or the method `HEAD`, and still work.
-        let is_broken = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
+        let is_unsupported = matches!(
+            status,
+            StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED
+        );
+        let is_broken = status.is_server_error() && !is_unsupported;
         let (last_stage, is_failed) = match stage {
             Some(FrontDoorStage::Route) => (Stage::Route, is_refused),
             Some(FrontDoorStage::Middleware) => (Stage::Middleware, is_refused),
@@ -307,9 +315,18 @@ fn is_timeout(error: &io::Error) -> bool {
 
 fn describe(error: &io::Error) -> String {
     if is_timeout(error) {
-        format!("no answer within {STEP_TIME_MAX:?}")
-    } else {
-        error.to_string()
+        return format!("no answer within {STEP_TIME_MAX:?}");
+    }
+    // The TLS library would give these dates in seconds since 1970.
+    let date = |time: &UnixTime| GoTime::from_unix_ms(time.as_secs().saturating_mul(1000));
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            format!("the certificate expired at {}", date(not_after))
+        }
+        Some(InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+            format!("the certificate is not valid until {}", date(not_before))
+        }
+        _ => error.to_string(),
     }
 }
 
@@ -325,6 +342,7 @@ mod tests {
             (401, "middleware", Stage::Middleware, true),
             (404, "instance", Stage::Instance, false),
             (501, "instance", Stage::Instance, false),
+            (505, "instance", Stage::Instance, false),
             (502, "instance", Stage::Instance, true),
             (503, "of-a-later-version", Stage::Response, true),
         ] {
@@ -341,6 +359,17 @@ mod tests {
         assert_eq!(address("0.0.0.0:80"), "127.0.0.7:80");
         assert_eq!(address("192.0.2.1:80"), "192.0.2.1:80");
         assert!(listener_address("127.0.0.1:80", "192.0.2.1").is_err());
+    }
+
+    #[test]
+    fn an_expired_certificate_is_described_with_its_date() {
+        let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let error = io::Error::other(InvalidCertificate(CertificateError::ExpiredContext {
+            time: at(200_000),
+            not_after: at(86_400),
+        }));
+        let expected = "the certificate expired at 1970-01-02T00:00:00Z";
+        assert_eq!(describe(&error), expected);
     }
 
     #[test]

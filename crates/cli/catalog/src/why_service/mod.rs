@@ -25,7 +25,7 @@ use tribune_client::raw;
 use tribune_outcomes::probe::ProbeStep;
 use tribune_outcomes::{ServiceObservations, StaleInstance};
 
-use self::observations::format_activity;
+use self::observations::{are_requests_failing, format_activity};
 
 pub const COMMAND: Command = Command {
     name: "why",
@@ -57,8 +57,9 @@ Below the instances, it shows how the service's DNS lookups, routes and mesh
 calls have fared in the last minute.
 
 With -try, the agent also looks the service up at its own DNS port, and opens
-a TCP connection to each of up to 10 instances in the answer. It sends them no
-data. The command exits with 2 if a step fails. The probe needs agent:read.
+a TCP connection to each of up to 10 instances in the answer. The probe sends
+no data, and needs agent:read. The command then exits with 2 if a step fails,
+or if real requests are failing.
 
     $ {program} why service web
     $ {program} why service -tag=v2 web
@@ -118,15 +119,19 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     });
 
     let Explanation { why, observations } = explanation;
+    // Without `-try`, the exit code says only whether the service exists.
     let has_probe_failed = observations.probe.iter().any(ProbeStep::has_failed);
+    let activity = observations.activity.as_ref();
+    let is_failing =
+        has_probe_failed || (wants_probe && activity.is_some_and(are_requests_failing));
     if !why.known {
         let mut failure = unknown_service(name, &why);
-        if has_probe_failed {
+        if is_failing {
             failure.code = EXIT_FAILING;
         }
         return Err(failure);
     }
-    if has_probe_failed {
+    if is_failing {
         return Err(Failure::code(EXIT_FAILING));
     }
     if wants_probe && observations.probe.is_empty() {

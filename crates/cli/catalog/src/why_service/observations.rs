@@ -26,12 +26,22 @@ pub(super) fn format_activity(list: &ActivityList) -> Option<String> {
     Some(format!("{}  {limitation}\n", format_requests(&rows)?))
 }
 
+/// True if a running agent or load balancer sees the requests of clients fail.
+pub(super) fn are_requests_failing(list: &ActivityList) -> bool {
+    let mut current = list.reports.iter().filter(|known| !known.is_silent);
+    current.any(|known| {
+        let mut failing = known.report.failing();
+        failing.any(|row| requests_of(known, row).is_some())
+    })
+}
+
 /// Returns `None` if the activity is not about the requests of clients.
 fn requests_of(known: &KnownReport, row: &ActivityReport) -> Option<RecentRequests> {
     let name = &row.activity.name;
     let requests = match row.activity.part {
         Part::Dns => "DNS lookups".to_owned(),
         Part::Route => format!("route {name}"),
+        Part::MeshCalls if row.activity.is_inbound => format!("mesh calls arriving from {name}"),
         Part::MeshCalls => format!("mesh calls from {name}"),
         _ => return None,
     };
@@ -68,5 +78,22 @@ mod tests {
         ];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
         assert_eq!(format_activity(&ActivityList::default()), None);
+    }
+
+    #[test]
+    fn only_current_failures_of_requests_count_as_failing() {
+        let list = |activity: &str, is_silent: bool| {
+            let json = format!(
+                r#"{{"Reports": [{{"AgeMs": 0, "IsSilent": {is_silent},
+                "Report": {{"Activities": [{{"Activity": {activity}, "Failing": {{}}}}]}}}}]}}"#
+            );
+            ActivityList::from_json(json.as_bytes()).unwrap()
+        };
+        let inbound = r#"{"Part": "mesh-calls", "Name": "web", "IsInbound": true}"#;
+        assert!(are_requests_failing(&list(inbound, false)));
+        assert!(!are_requests_failing(&list(inbound, true)));
+        assert!(!are_requests_failing(&list(r#"{"Part": "checks"}"#, false)));
+        let text = format_activity(&list(inbound, false)).unwrap();
+        assert!(text.contains("mesh calls arriving from web"), "{text}");
     }
 }

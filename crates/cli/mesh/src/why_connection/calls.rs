@@ -104,13 +104,16 @@ impl ObservedCalls {
             .collect();
         rows.extend(from_agents);
 
-        let knows_all_failures = proxies.have_all_answered();
         for pair in read_statistics(catalog, call) {
-            let mut row = CallsRow::of_leader(&pair, catalog.datacenter());
-            // The leader is the last to learn that calls work again.
-            row.is_failing &= !knows_all_failures;
-            if row.denied > 0 || (row.attempts > 0 && !knows_all_failures) {
-                rows.push(row);
+            let row = CallsRow::of_leader(&pair, catalog.datacenter());
+            if !proxies.have_all_answered() {
+                rows.extend((row.denied > 0 || row.attempts > 0).then_some(row));
+            } else if row.denied > 0 {
+                // The proxies know best whether calls fail, but only the leader counts denials.
+                rows.push(CallsRow {
+                    is_failing: false,
+                    ..row
+                });
             }
         }
         ObservedCalls { rows }
@@ -182,9 +185,19 @@ impl CallsRow {
     }
 
     fn of_agent(node: &str, calls: &ActivityReport) -> CallsRow {
+        let activity = &calls.activity;
+        let observer = if activity.is_inbound {
+            format!("the destination's proxies on {node}")
+        } else {
+            format!("the proxies on {node}")
+        };
+        let target = match activity.datacenter.as_str() {
+            "" => activity.service.clone(),
+            datacenter => format!("{} in {datacenter}", activity.service),
+        };
         CallsRow {
-            observer: format!("the proxies on {node}"),
-            target: calls.activity.service.clone(),
+            observer,
+            target,
             is_failing: calls.is_failing(),
             ..CallsRow::counting(calls.minute, calls.last_failure.as_ref())
         }
@@ -222,7 +235,7 @@ impl CallsRow {
     }
 
     pub fn requests(&self) -> RecentRequests {
-        let port = self.port.map(|port| format!(", port {port},"));
+        let port = self.port.map(|port| format!(", port {port}"));
         let port = port.unwrap_or_default();
         let has_failure = self.reason.is_some() || self.error.is_some();
         let last_failure = has_failure.then(|| Failure {
@@ -230,7 +243,10 @@ impl CallsRow {
             error: self.error.clone().unwrap_or_default(),
         });
         RecentRequests {
-            subject: format!("calls from {}{port} to {}", self.observer, self.target),
+            subject: format!(
+                "calls to {}, counted by {}{port}",
+                self.target, self.observer
+            ),
             counts: Counts {
                 attempts: self.attempts,
                 failures: self.failures,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use tribune_api::address::host_and_port;
 use tribune_api::connect::CaRoots;
 use tribune_api::health::CheckServiceNode;
+use tribune_api::proxy::ConnectProxy;
 use tribune_cli_base::Failure;
 use tribune_client::ErrorKind;
 use tribune_mesh_control_core::{FailoverRank, service_health};
@@ -427,10 +428,21 @@ pub(super) fn dead_application(
         proxies.find(|proxy| is_dead(called_service(callee.target), proxy))
     })?;
     Some(format!(
-        "{} on {} cannot connect to its application: start it, or fix its port. With a health \
-         check, callers would avoid it",
-        service.id, node.node
+        "{} on {} cannot connect to its application at {}. Make the application listen there, or \
+         correct the sidecar's local_service_address and local_service_port",
+        service.id,
+        node.node,
+        application_address(&service.proxy)
     ))
+}
+
+/// Returns the address at which a sidecar expects its application.
+fn application_address(proxy: &ConnectProxy) -> String {
+    let host = match proxy.local_service_address.as_str() {
+        "" => "127.0.0.1",
+        host => host,
+    };
+    host_and_port(host, proxy.local_service_port)
 }
 
 fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> String {

@@ -112,7 +112,7 @@ impl SourceProxies {
         self.asked.iter().flat_map(AskedProxy::targets)
     }
 
-    /// Returns the most healthy instances of `target` that one of the proxies knows.
+    /// Returns the highest number of healthy instances of `target` that one of the proxies knows.
     pub fn instances_of(&self, target: &Target) -> usize {
         let is_same = |known: &&TargetState| known.server_name == target.server_name;
         let states = self.targets().map(|known| known.target).filter(is_same);
@@ -147,7 +147,7 @@ impl SourceProxies {
         let mut steps = probes.iter().flat_map(|probe| &probe.steps);
         let untested = steps.find(|step| step.result == StepResult::NotTested);
         Finding::Passed(match untested {
-            Some(step) => format!("got as far as TLS, because {}", step.detail),
+            Some(step) => format!("passed TLS, and could not go further: {}", step.detail),
             None => "reached the application".to_owned(),
         })
     }
@@ -229,15 +229,15 @@ impl AskedProxy {
     fn notes(&self) -> Vec<String> {
         let name = &self.name;
         let in_use = self.targets().filter(|known| known.target.is_in_use);
-        let counts: Vec<String> = in_use
-            .map(|known| format!("{} of {}", known.target.instances, known.target_name()))
-            .collect();
+        let describe = |known: ProxyTarget<'_>| {
+            let count = known.target.instances;
+            let noun = if count == 1 { "instance" } else { "instances" };
+            format!("{count} healthy {noun} of {}", known.target_name())
+        };
+        let counts: Vec<String> = in_use.map(describe).collect();
         let mut notes = Vec::new();
         if !counts.is_empty() {
-            notes.push(format!(
-                "{name} has healthy instances: {}",
-                counts.join(", ")
-            ));
+            notes.push(format!("{name} knows {}", counts.join(", ")));
         }
         if self.inspection.failure.is_some() {
             notes.push(format!("{name} has another problem{}", self.reason()));

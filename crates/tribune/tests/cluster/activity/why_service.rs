@@ -135,6 +135,9 @@ fn a_deleted_token_is_shown_as_the_cause_of_a_stale_check() {
             "{text}"
         );
     }
+    let (_, text) = why(client_agent.http, "root", &[]);
+    let both_results = "check service:web is passing on its agent, and still critical in the";
+    assert!(text.contains(both_results), "{text}");
 }
 
 #[test]

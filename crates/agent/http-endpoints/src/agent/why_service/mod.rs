@@ -548,8 +548,8 @@ fn explain_unsynced(row: &Instance) -> WhyInstance {
     }
 }
 
-/// Adds what only this agent knows about its own instances: the recent runs of their checks, and
-/// whether the servers refuse the token of a registration.
+/// Adds what only this agent knows about its own instances: the recent runs of their checks,
+/// results that the catalog lacks, and whether the servers refuse the token of a registration.
 async fn add_local_details(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
     let registrations = local.registrations().await;
@@ -587,15 +587,33 @@ async fn add_local_details(api: &Api, local: &Local, instances: &mut [WhyInstanc
             .map(|row| (row.id.clone(), row))
             .collect();
         for check in &mut instance.checks {
-            // Output is synced to the catalog with a delay while a check's status stays the same,
-            // so the local output is newer.
-            if let Some(current) = current_checks.get(check.check_id.as_str())
-                && current.status.as_str() == check.status
-            {
-                check.output.clone_from(&current.output);
+            match current_checks.get(check.check_id.as_str()) {
+                // Output is synced to the catalog with a delay while a check's status stays the
+                // same, so the local output is newer.
+                Some(current) if current.status.as_str() == check.status => {
+                    check.output.clone_from(&current.output);
+                }
+                Some(current) => {
+                    let note =
+                        unsynced_result_note(check, current.status.as_str(), &current.output);
+                    instance.passing.notes.push(note);
+                }
+                None => {}
             }
             check.runs = runs.get(check.check_id.as_str()).cloned();
         }
+    }
+}
+
+/// Says that this agent has another `status` for a check than the catalog has.
+fn unsynced_result_note(in_catalog: &WhyCheck, status: &str, output: &str) -> String {
+    let note = format!(
+        "check {} is {status} on its agent, and still {} in the catalog",
+        in_catalog.check_id, in_catalog.status
+    );
+    match output.lines().next() {
+        Some(first_line) => format!("{note}: {first_line}"),
+        None => note,
     }
 }
 

@@ -4,6 +4,8 @@
 //! Invariant: the caller sees only the errors that `/v1/status/activity` would show it. Of this
 //! agent's other failures, it learns only that they exist.
 
+use std::sync::Arc;
+
 use tribune_api::why::{Reason, WhyInstance};
 use tribune_http_api::outcome_reports::own_reporter;
 use tribune_http_api::{Api, access};
@@ -62,6 +64,7 @@ pub(super) async fn observe(
     } else {
         gather(api, caller, permissions, None).await
     };
+    remove_other_datacenters(&mut activity);
     let troubles = troubles(api, &activity);
     let dns_note = dns_note(api, &troubles, service);
 
@@ -89,6 +92,16 @@ pub(super) async fn observe(
     }
 }
 
+/// Removes the requests for services in other datacenters, which only share their names with the
+/// services in this catalog.
+fn remove_other_datacenters(list: &mut ActivityList) {
+    for known in &mut list.reports {
+        let activities = &mut Arc::make_mut(&mut known.report).activities;
+        activities
+            .retain(|row| row.activity.service.is_empty() || row.activity.datacenter.is_empty());
+    }
+}
+
 /// Lists the failing activities, with those of this agent first.
 fn troubles(api: &Api, visible: &ActivityList) -> Vec<Trouble> {
     let own = own_reporter(api);
@@ -108,22 +121,27 @@ fn troubles(api: &Api, visible: &ActivityList) -> Vec<Trouble> {
 
     // Failures of the whole agent are visible only to operators, but they affect the service too.
     for row in api.monitoring.outcomes.activities() {
-        let is_listed = |known: &Trouble| known.activity == row.activity;
-        if row.activity.service.is_empty()
-            && let Some(mut trouble) = Trouble::of(&own.node, true, &row)
-            && !troubles.iter().any(is_listed)
-            && (!api.membership.is_remote || is_about_dns(api, &trouble))
-        {
-            HIDDEN_ERROR.clone_into(&mut trouble.failure.error);
-            troubles.push(trouble);
+        let is_listed = troubles.iter().any(|known| known.activity == row.activity);
+        if is_listed || !row.activity.service.is_empty() {
+            continue;
         }
+        let Some(mut trouble) = Trouble::of(&own.node, true, &row) else {
+            continue;
+        };
+        // This agent has no instances in another datacenter, so only its DNS matters there.
+        if api.membership.is_remote && !breaks_all_dns(api, &trouble) {
+            continue;
+        }
+        HIDDEN_ERROR.clone_into(&mut trouble.failure.error);
+        troubles.push(trouble);
     }
     troubles.append(&mut of_others);
     troubles
 }
 
-/// True if this agent cannot answer any DNS question about the datacenter of `api`.
-fn is_about_dns(api: &Api, trouble: &Trouble) -> bool {
+/// True if this agent cannot answer any DNS question about the datacenter of the request. For a
+/// request with `?dc=`, `api.config` names that datacenter instead of the agent's own.
+fn breaks_all_dns(api: &Api, trouble: &Trouble) -> bool {
     let activity = &trouble.activity;
     let mut ports = api.config.network.dns.iter();
     let is_dead_port =
@@ -136,7 +154,7 @@ fn is_about_dns(api: &Api, trouble: &Trouble) -> bool {
 fn dns_note(api: &Api, troubles: &[Trouble], service: &str) -> Option<String> {
     let mut failing = troubles.iter().filter(|trouble| {
         let is_of_lookups = trouble.activity.part == Part::Dns && trouble.is_of_service(service);
-        is_of_lookups || is_about_dns(api, trouble)
+        is_of_lookups || breaks_all_dns(api, trouble)
     });
     let first = failing.next()?;
     let mut nodes = vec![first.node.as_str()];
