@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod fault;
 pub mod latency;
 pub mod limits;
 pub mod matcher;

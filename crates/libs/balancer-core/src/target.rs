@@ -207,6 +207,8 @@ pub(crate) enum AgentState {
 /// The statistics of one instance, which all threads update.
 #[derive(Debug, Default)]
 struct Statistics {
+    /// The instance's address. An instance with a new address gets new statistics.
+    address: Box<str>,
     /// When the instance was added to the balancer, or when it last came back into use after
     /// failing its health checks. Its slow start begins at this time.
     since_ms: AtomicU64,
@@ -222,6 +224,8 @@ struct Statistics {
     /// When the instance stopped receiving requests: its first ejection since the last success, or
     /// the moment when it became critical or was drained.
     out_since_ms: AtomicU64,
+    /// When the instance last began a response, or zero if it never has.
+    responded_at_ms: AtomicU64,
     latencies: Latencies,
     /// Whether a request to the instance has ever succeeded over HTTP/1.1, and over HTTP/2.
     has_http1: AtomicBool,
@@ -245,6 +249,7 @@ impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
         let since_ms = to_ms(since);
         let statistics = Statistics {
+            address: instance.address.as_str().into(),
             since_ms: AtomicU64::new(since_ms),
             out_since_ms: AtomicU64::new(since_ms),
             ..Statistics::default()
@@ -359,6 +364,18 @@ impl Target {
         self.statistics.latencies.add(time, now);
     }
 
+    /// Records that the instance has begun a response, whatever its status.
+    #[inline]
+    pub fn note_response(&self, now: Duration) {
+        let now_ms = to_ms(now).max(1);
+        self.statistics.responded_at_ms.store(now_ms, Relaxed);
+    }
+
+    #[inline]
+    pub fn history(&self) -> TargetHistory {
+        TargetHistory(self.statistics.clone())
+    }
+
     /// Records that a request to the instance has succeeded over HTTP/2, or else over HTTP/1.1.
     pub fn add_protocol(&self, is_http2: bool) {
         let has_succeeded = if is_http2 {
@@ -463,6 +480,22 @@ pub struct OpenRequest(Arc<Statistics>);
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Tells a waiting request whether its instance responds to other requests.
+#[derive(Clone, Debug)]
+pub struct TargetHistory(Arc<Statistics>);
+
+impl TargetHistory {
+    pub fn address(&self) -> &str {
+        &self.0.address
+    }
+
+    /// Returns when the instance last began a response, or `None` if it never has.
+    pub fn responded_at(&self) -> Option<Duration> {
+        let at_ms = self.0.responded_at_ms.load(Relaxed);
+        (at_ms > 0).then(|| Duration::from_millis(at_ms))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `pass_on` wraps the response of an instance (a backend server) in a `ResponseBody`. That body
 //! holds a `Lease`, which says who may reuse the instance's connection once the body is complete.
-//! `WatchedBody` reports a body's progress to the request's observer, its `Exchange`.
+//! `WatchedBody` reports a body's progress to the request's `Exchange` and to its `Tally`.
 //!
 //! A gRPC response must end with a status in its trailers, so the balancer supplies one if the
 //! instance does not.
@@ -25,6 +25,7 @@ use super::instance::upstream::{InstanceBody, Upstreams};
 use super::refusal::{Failure, REVOKED_TEXT, Refusal};
 use super::router::Exchange;
 use super::services::Service;
+use super::tally::{Fault, FaultKind, Tally};
 use super::upload::RequestBody;
 use crate::target::OpenRequest;
 
@@ -172,29 +173,76 @@ impl Default for ResponseBody {
     }
 }
 
-/// Wraps a response body, and reports its size, its trailers and its failure to an `Exchange`.
+/// The parties that learn what happens to a response after its head.
+#[derive(Clone, Default)]
+pub struct Watchers {
+    /// The request's observer, which must be kept alive until the response has ended.
+    pub exchange: Option<Rc<dyn Exchange>>,
+    /// The tally that has counted the request as served.
+    pub served_in: Option<Arc<Tally>>,
+}
+
+impl Watchers {
+    /// Reports that the instance has not completed the response by its deadline.
+    #[cold]
+    pub fn note_overdue(&self) {
+        let fault = Fault::new(FaultKind::TimedOut, "the response did not end in time");
+        self.fail(Failure::Timeout, fault);
+    }
+
+    #[cold]
+    fn note_break(&self, error: &BoxError) {
+        let text = format!("the response broke off: {error}");
+        self.fail(Failure::Broken, Fault::new(FaultKind::ConnectionLost, text));
+    }
+
+    fn note_trailers(&self, trailers: &HeaderMap) {
+        if let Some(exchange) = &self.exchange {
+            exchange.note_trailers(trailers);
+        }
+        if let Some(tally) = &self.served_in
+            && is_grpc_unavailable(trailers)
+        {
+            tally.count_failed_late(Fault::grpc_unavailable());
+        }
+    }
+
+    fn fail(&self, failure: Failure, fault: Fault) {
+        if let Some(exchange) = &self.exchange {
+            exchange.fail(failure);
+        }
+        if let Some(tally) = &self.served_in {
+            tally.count_failed_late(fault);
+        }
+    }
+}
+
+/// Wraps a response body, and reports its size, its trailers and its failure.
 pub struct WatchedBody<'a> {
     pub body: &'a mut ResponseBody,
-    pub exchange: Option<&'a dyn Exchange>,
+    pub watchers: &'a Watchers,
     /// True if the client has half-closed its connection. The instance may then abort its response,
     /// which does not count as a failure.
     pub has_client_closed: bool,
 }
 
 impl WatchedBody<'_> {
-    fn report(&self, exchange: &dyn Exchange, frame: &Result<Frame<Bytes>, BoxError>) {
+    #[inline]
+    fn report(&self, frame: &Result<Frame<Bytes>, BoxError>) {
         match frame {
             Ok(frame) => {
                 if let Some(data) = frame.data_ref() {
-                    exchange.note_sent(data.len());
+                    if let Some(exchange) = &self.watchers.exchange {
+                        exchange.note_sent(data.len());
+                    }
                 } else if let Some(trailers) = frame.trailers_ref()
                     && !self.has_client_closed
                 {
-                    exchange.note_trailers(trailers);
+                    self.watchers.note_trailers(trailers);
                 }
             }
             Err(error) if self.has_client_closed || is_cancellation(error) => {}
-            Err(_) => exchange.fail(Failure::Broken),
+            Err(error) => self.watchers.note_break(error),
         }
     }
 }
@@ -208,8 +256,8 @@ impl Body for WatchedBody<'_> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut *self.body).poll_frame(context);
-        if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
-            self.report(exchange, frame);
+        if let Poll::Ready(Some(frame)) = &polled {
+            self.report(frame);
         }
         polled
     }
@@ -257,6 +305,12 @@ fn awaits_grpc_status(headers: &HeaderMap) -> bool {
         .get(CONTENT_TYPE)
         .is_none_or(|content_type| content_type.as_bytes().starts_with(b"application/grpc"));
     may_be_grpc && !headers.contains_key(GRPC_STATUS)
+}
+
+pub(super) fn is_grpc_unavailable(headers: &HeaderMap) -> bool {
+    headers
+        .get(GRPC_STATUS)
+        .is_some_and(|code| code == GRPC_UNAVAILABLE)
 }
 
 fn is_cancellation(error: &BoxError) -> bool {

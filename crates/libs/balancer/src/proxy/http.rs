@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::body::{Lease, ResponseBody, pass_on as stream_to_client};
+use super::body::{Lease, ResponseBody, Watchers, pass_on as stream_to_client};
 use super::connection::{Client, Clients, Interim, InterimChannel};
 use super::head::prepare::Route;
 use super::instance::retries::Delivery;
@@ -64,8 +64,7 @@ pub(super) struct Worker {
 /// The response to a request, with what the client's connection needs to know to deliver it.
 pub(super) struct Answer {
     pub response: Response<ResponseBody>,
-    /// The request's observer, which must be kept alive until the response has ended.
-    pub exchange: Option<Rc<dyn Exchange>>,
+    pub watchers: Watchers,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
     /// True if an HTTP/1 client's connection must close after this response. That is necessary if
@@ -87,7 +86,7 @@ impl Answer {
     fn new(response: Response<ResponseBody>) -> Answer {
         Answer {
             response,
-            exchange: None,
+            watchers: Watchers::default(),
             deadline: None,
             ends_connection: false,
             is_cancelled: false,
@@ -161,7 +160,8 @@ impl Worker {
         let (mut parts, body) = request.into_parts();
         let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
-        let is_http2 = parts.version == Version::HTTP_2;
+        let version = parts.version;
+        let is_http2 = version == Version::HTTP_2;
         // `forward` fills in these two variables. `exchange` receives an observer, which follows
         // the request's progress. It cannot be a return value, because it is needed while `forward`
         // is still running, and also if `forward` fails.
@@ -214,10 +214,11 @@ impl Worker {
         // If the proxy responds by itself, nobody reads the rest of the body, or the tunnel data
         // after a `CONNECT`. An HTTP/1 connection must then close after the response.
         let has_unread_input = is_connect || !body.is_complete();
+        let mut served_in = None;
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
             Ok(ResponseSource::Instance(response)) => {
-                progress.end_with_response(&response);
+                served_in = progress.end_with_response(&response, version);
                 let answer = Answer {
                     deadline,
                     ends_connection: is_body_withheld,
@@ -226,7 +227,7 @@ impl Worker {
                 (answer, String::new())
             }
             Ok(ResponseSource::Proxy(reply)) => {
-                progress.end_with_response(&reply.0);
+                progress.end_with_response(&reply.0, version);
                 let answer = Answer {
                     ends_connection: has_unread_input,
                     ..Answer::new(reply.0.map(ResponseBody::text))
@@ -262,7 +263,11 @@ impl Worker {
                 &problem,
             );
         }
-        Answer { exchange, ..answer }
+        answer.watchers = Watchers {
+            exchange,
+            served_in,
+        };
+        answer
     }
 
     /// Routes a request and sends it to an instance. This also stores the request's observer in
@@ -318,7 +323,7 @@ impl Worker {
             logins: &client.logins,
             interim,
             deadline: request_deadline.as_deref(),
-            request_number: progress.number,
+            progress,
         };
         let (response, lease) = delivery.run(&mut request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -453,7 +458,8 @@ impl WaitingClient<'_> {
         // is `None` for HTTP/2. An HTTP/2 client that gives up resets its stream.
         let http1_connection = interim.link();
         let closed = poll_fn(|_| {
-            let is_watched = || self.exchange.get().is_some() || self.progress.is_counted();
+            // A request that is still being routed may get its observer later.
+            let is_watched = || self.exchange.get().is_some() || self.progress.awaits_counting();
             if http1_connection.is_some_and(|connection| connection.has_ended()) && is_watched() {
                 return Poll::Ready(());
             }

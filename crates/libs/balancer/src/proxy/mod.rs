@@ -61,7 +61,7 @@ use self::router::{Addresses, Arrival, ConnectionHandler};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
-pub use self::tally::{Fault, FaultKind, Tally, Traffic};
+pub use self::tally::{Fault, FaultKind, Tally, Traffic, is_failure_status};
 use self::task::spawn_boxed;
 pub use self::tls::{TlsConfigs, http_protocols};
 use crate::settings::Protocol;

@@ -1,18 +1,21 @@
 //! Counts how requests end for their clients, so that the owner of a balancer can report failures.
 //!
-//! The counters of an instance count attempts. A `Tally` counts each request once, after all of its
-//! retries, and also counts the requests that reach no instance.
+//! A request has *failed* if the balancer or an instance keeps its client from getting a complete
+//! response, or if that response reports a server error. The counters of an instance count
+//! attempts. A `Tally` counts each request once, after all of its retries, and also counts the
+//! requests that reach no instance.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hyper::StatusCode;
+pub use tribune_balancer_core::fault::FaultKind;
 
 /// Counts the requests or TCP connections of one route or service.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// This only grows, so that a waiting request can tell whether others have been served.
+    /// The requests that have been served since the tally was created, without `refused`.
     served_total: AtomicU64,
     /// The part of `served_total` that `take` has already returned.
     served_taken: AtomicU64,
@@ -23,6 +26,8 @@ pub struct Tally {
 #[derive(Debug, Default)]
 struct Failed {
     count: u64,
+    /// How many of these failures were counted as served at first.
+    late_count: u64,
     last: Option<Fault>,
 }
 
@@ -39,9 +44,8 @@ impl Tally {
         self.refused.fetch_add(1, Relaxed);
     }
 
-    #[inline]
-    pub(super) fn served_total(&self) -> u64 {
-        self.served_total.load(Relaxed)
+    pub(super) fn has_served(&self) -> bool {
+        self.served_total.load(Relaxed) > 0
     }
 
     pub fn count_failed(&self, fault: Fault) {
@@ -50,16 +54,25 @@ impl Tally {
         failed.last = Some(fault);
     }
 
+    /// Counts a failure of a request that was counted as served when its response began.
+    pub fn count_failed_late(&self, fault: Fault) {
+        let mut failed = self.failed();
+        failed.count += 1;
+        failed.late_count += 1;
+        failed.last = Some(fault);
+    }
+
     /// Returns what has been counted since the previous call, or `None` if nothing has.
     pub fn take(&self) -> Option<Traffic> {
-        let total = self.served_total();
+        let failed = std::mem::take(&mut *self.failed());
+        let total = self.served_total.load(Relaxed);
         let taken = self.served_taken.fetch_max(total, Relaxed);
-        let served = total.saturating_sub(taken) + self.refused.swap(0, Relaxed);
-        let Failed { count, last } = std::mem::take(&mut *self.failed());
-        (served > 0 || count > 0).then_some(Traffic {
+        let begun = total.saturating_sub(taken);
+        let served = begun.saturating_sub(failed.late_count) + self.refused.swap(0, Relaxed);
+        (served > 0 || failed.count > 0).then_some(Traffic {
             served,
-            failed: count,
-            last_fault: last,
+            failed: failed.count,
+            last_fault: failed.last,
         })
     }
 
@@ -71,7 +84,7 @@ impl Tally {
 /// Returns true if `status` says that the server has failed. 501 and 505 do not: any client can get
 /// them from a healthy server, by choosing a method or a version that it does not support.
 #[inline]
-pub(super) fn is_failure_status(status: StatusCode) -> bool {
+pub fn is_failure_status(status: StatusCode) -> bool {
     status.is_server_error()
         && status != StatusCode::NOT_IMPLEMENTED
         && status != StatusCode::HTTP_VERSION_NOT_SUPPORTED
@@ -81,6 +94,7 @@ pub(super) fn is_failure_status(status: StatusCode) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Traffic {
+    /// The requests that have not failed, including those that were refused on purpose.
     pub served: u64,
     pub failed: u64,
     pub last_fault: Option<Fault>,
@@ -101,34 +115,9 @@ impl Fault {
             text: text.into(),
         }
     }
-}
 
-/// What the balancer has observed about a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum FaultKind {
-    /// The catalog has no instance that the settings select.
-    NoInstance,
-    /// The service has instances, but none of them is healthy.
-    NoHealthyInstance,
-    /// The balancer has not been able to read the instances, or is not allowed to.
-    InstancesUnread,
-    /// Every instance has reached its limit of concurrent requests.
-    AtLimit,
-    ConnectionRefused,
-    /// The network has no route to the instance.
-    Unreachable,
-    /// Connecting or waiting for the response took too long, for the balancer or for its client.
-    TimedOut,
-    /// The instance ended the connection or the request without a response.
-    ConnectionLost,
-    /// The TLS handshake with the instance failed.
-    Tls,
-    /// This process has no file descriptor left.
-    TooManyOpenFiles,
-    /// The instance, or an authentication service, responded with this status.
-    Status(u16),
-    /// The route is closed, because its definition is not valid.
-    InvalidRoute,
-    Other,
+    pub(super) fn grpc_unavailable() -> Fault {
+        let text = "the response had the gRPC status UNAVAILABLE";
+        Fault::new(FaultKind::Other, text)
+    }
 }

@@ -1,7 +1,7 @@
 //! Serves an HTTP/1.0 or HTTP/1.1 client, using hyper.
 //!
 //! hyper owns the client's socket, so the requests tell the connection what they are doing through
-//! a shared `Http1Link`. An `Exchange` observes one request, and is told how its response goes. The
+//! a shared `Http1Link`. The `Watchers` of a request are told how its response goes. The
 //! client's `probe` reports the state of its socket, and its `cut` closes the connection at once.
 
 use std::convert::Infallible;
@@ -26,12 +26,10 @@ use super::client::ClientRequest;
 use super::client_io::ClientIo;
 use super::{Client, Http1Link, until_end};
 use crate::limits::Limits;
-use crate::proxy::body::{ResponseBody, WatchedBody};
+use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
 use crate::proxy::connection::InterimChannel;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::instance::errors::BoxError;
-use crate::proxy::refusal::Failure;
-use crate::proxy::router::Exchange;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{Deadline, RequestBody, Source};
 use crate::rounds;
@@ -42,7 +40,7 @@ use crate::rounds;
 struct ClientBody {
     body: ResponseBody,
     request: OpenRequest,
-    exchange: Option<Rc<dyn Exchange>>,
+    watchers: Watchers,
     /// Closes the connection at the request's deadline, even while the client is not reading.
     _timer: Option<AbortOnDropHandle<()>>,
 }
@@ -116,7 +114,7 @@ async fn answer(
     let answering = Box::pin(worker.answer(request, client, InterimChannel::Http1(link)));
     let Answer {
         mut response,
-        exchange,
+        watchers,
         deadline,
         ends_connection,
         ..
@@ -147,14 +145,14 @@ async fn answer(
         Some(deadline) if !response.body().is_end_stream() => Some(spawn_deadline_timer(
             deadline,
             client.clone(),
-            exchange.as_ref(),
+            watchers.clone(),
         )),
         _ => None,
     };
     Ok(response.map(|body| ClientBody {
         body,
         request: open,
-        exchange,
+        watchers,
         _timer: timer,
     }))
 }
@@ -163,17 +161,14 @@ async fn answer(
 fn spawn_deadline_timer(
     deadline: Box<Deadline>,
     client: Rc<Client>,
-    exchange: Option<&Rc<dyn Exchange>>,
+    watchers: Watchers,
 ) -> AbortOnDropHandle<()> {
-    let exchange = exchange.map(Rc::downgrade);
     AbortOnDropHandle::new(spawn_local(async move {
         deadline.reached().await;
         // Report the timeout as a failure of the instance, unless the response is late because the
         // client reads slowly.
-        if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
-            && !client.probe.is_backed_up()
-        {
-            exchange.fail(Failure::Timeout);
+        if !client.probe.is_backed_up() {
+            watchers.note_overdue();
         }
         client.cut.notify_one();
     }))
@@ -206,17 +201,13 @@ impl Body for ClientBody {
         let ClientBody {
             body,
             request,
-            exchange,
+            watchers,
             ..
         } = &mut *self;
-        // If the client has closed its sending side, the instance may abort its response.
-        // `WatchedBody` must not report that as a failure to `exchange`, which tracks the request's
-        // outcome.
-        let has_client_closed = exchange.is_some() && request.link.has_ended();
         let mut watched = WatchedBody {
             body,
-            exchange: exchange.as_deref(),
-            has_client_closed,
+            watchers,
+            has_client_closed: request.link.has_ended(),
         };
         Pin::new(&mut watched).poll_frame(context)
     }

@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::client::ClientRequest;
 use super::{Client, ending, until_end};
-use crate::proxy::body::{ResponseBody, WatchedBody};
+use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
 use crate::proxy::connection::InterimChannel;
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::http::{Answer, Worker};
@@ -36,8 +36,8 @@ use crate::proxy::http2::{
 };
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::limiter::PauseLimit;
-use crate::proxy::refusal::{Failure, Refusal};
-use crate::proxy::router::{Exchange, ProxyMode};
+use crate::proxy::refusal::Refusal;
+use crate::proxy::router::ProxyMode;
 use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
@@ -207,7 +207,7 @@ async fn serve_stream(
     let Answer {
         response,
         deadline,
-        exchange,
+        watchers,
         is_cancelled,
         ..
     } = tokio::select! {
@@ -242,17 +242,17 @@ async fn serve_stream(
     let until_stalled = || stalled(&client.pause_limit, peer);
     let mut watched = WatchedBody {
         body: &mut body,
-        exchange: exchange.as_deref(),
+        watchers: &watchers,
         // The proxy tracks a half-close only for HTTP/1 clients.
         has_client_closed: false,
     };
-    let revoked = poll_fn(|context| match &exchange {
+    let revoked = poll_fn(|context| match &watchers.exchange {
         Some(exchange) => exchange.poll_revoked(context),
         None => Poll::Pending,
     });
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, until_stalled) => {}
-        () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
+        () = overdue => end_overdue(&mut stream, &mut body, &watchers),
         // If the client loses its access to the service, abort the instance's response. A response
         // from the proxy itself must finish, because it may be the 403 that tells the client about
         // the denial.
@@ -269,18 +269,12 @@ fn head_too_large() -> Refusal {
 /// only if the proxy was waiting for its data. If data was ready to send, the delay came from a
 /// client that reads slowly.
 #[cold]
-fn end_overdue(
-    stream: &mut SendStream<Bytes>,
-    body: &mut ResponseBody,
-    exchange: Option<&dyn Exchange>,
-) {
+fn end_overdue(stream: &mut SendStream<Bytes>, body: &mut ResponseBody, watchers: &Watchers) {
     let status = body.status_of_timeout();
-    if let Some(exchange) = exchange {
-        let next_frame = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()));
-        let is_instance_slow = next_frame.is_pending();
-        if is_instance_slow {
-            exchange.fail(Failure::Timeout);
-        }
+    let next_frame = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()));
+    let is_instance_slow = next_frame.is_pending();
+    if is_instance_slow {
+        watchers.note_overdue();
     }
     end_early(stream, status);
 }

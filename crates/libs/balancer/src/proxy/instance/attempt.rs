@@ -14,7 +14,7 @@ use std::time::Duration;
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::task::yield_now;
 
-use super::errors::{ConnectError, SendError};
+use super::errors::{ConnectError, SendError, fault_kind_of_break};
 use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::proxy::connection::Interim;
 use crate::proxy::refusal::Failure;
@@ -196,10 +196,9 @@ impl From<SendError> for AttemptError {
     fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
         let not_blamed = None;
-        let kind = match error {
-            SendError::NotSent | SendError::Broken(_) | SendError::Reset(_) => {
-                FaultKind::ConnectionLost
-            }
+        let kind = match &error {
+            SendError::Broken(source) => fault_kind_of_break(&**source),
+            SendError::NotSent | SendError::Reset(_) => FaultKind::ConnectionLost,
             _ => FaultKind::Other,
         };
         let (cause, blame, reason) = match error {

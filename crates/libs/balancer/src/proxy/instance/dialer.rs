@@ -1,6 +1,6 @@
 //! Opens a connection to an instance of a service, for the load balancer.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 use tribune_os::posix::Errno;
 
-use super::errors::ConnectError;
+use super::errors::{ConnectError, fault_kind};
 use crate::limits::Limits;
 use crate::proxy::socket::Socket;
 use crate::proxy::tally::FaultKind;
@@ -75,22 +75,5 @@ fn connect_error(error: &io::Error, address: &str) -> ConnectError {
             ConnectError::Exhausted(error.to_string(), kind)
         }
         _ => ConnectError::Unreachable(error.to_string(), kind),
-    }
-}
-
-fn fault_kind(error: &io::Error) -> FaultKind {
-    let source = error.get_ref();
-    if source.is_some_and(|source| source.is::<rustls::Error>()) {
-        return FaultKind::Tls;
-    }
-    if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
-        return FaultKind::TooManyOpenFiles;
-    }
-    match error.kind() {
-        ErrorKind::ConnectionRefused => FaultKind::ConnectionRefused,
-        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => FaultKind::Unreachable,
-        ErrorKind::TimedOut => FaultKind::TimedOut,
-        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof => FaultKind::ConnectionLost,
-        _ => FaultKind::Other,
     }
 }

@@ -1,8 +1,14 @@
 //! Why a request gets no response from an instance.
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
+
+use rustls::{AlertDescription, CertificateError};
+use tribune_os::posix::Errno;
+
 use crate::proxy::tally::FaultKind;
 
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Why a request has no response. With `Broken` and all later variants, the instance may have
 /// processed the request.
@@ -45,6 +51,67 @@ impl ConnectError {
         match self {
             ConnectError::Unreachable(_, kind) | ConnectError::Exhausted(_, kind) => *kind,
             ConnectError::NoHttp2(_) => FaultKind::Other,
+        }
+    }
+}
+
+/// Classifies the error of a connection that could not be opened.
+pub fn fault_kind(error: &io::Error) -> FaultKind {
+    if let Some(kind) = tls_fault_kind(error) {
+        return kind;
+    }
+    if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
+        return FaultKind::TooManyOpenFiles;
+    }
+    match error.kind() {
+        ErrorKind::ConnectionRefused => FaultKind::ConnectionRefused,
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => FaultKind::Unreachable,
+        ErrorKind::TimedOut => FaultKind::TimedOut,
+        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof => FaultKind::ConnectionLost,
+        _ => FaultKind::Other,
+    }
+}
+
+/// Classifies the error of an open connection. In TLS 1.3, this may still be a failed handshake,
+/// because the client learns only at its first read that its certificate was rejected.
+pub fn fault_kind_of_break(error: &(dyn Error + 'static)) -> FaultKind {
+    let mut chain = std::iter::successors(Some(error), |&error| error.source());
+    chain
+        .find_map(|error| tls_fault_kind(error.downcast_ref()?))
+        .unwrap_or(FaultKind::ConnectionLost)
+}
+
+/// Returns `None` if the error does not come from TLS.
+fn tls_fault_kind(error: &io::Error) -> Option<FaultKind> {
+    Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+        rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
+        | rustls::Error::InvalidCertificate(
+            CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. },
+        ) => FaultKind::CertificateOutOfDate,
+        _ => FaultKind::Tls,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proxy::http1::Http1Error;
+
+    #[test]
+    fn a_certificate_that_is_rejected_after_the_handshake_is_not_a_lost_connection() {
+        let alert = |description| io::Error::other(rustls::Error::AlertReceived(description));
+        for (error, expected) in [
+            (alert(AlertDescription::UnknownCA), FaultKind::Tls),
+            (
+                alert(AlertDescription::CertificateExpired),
+                FaultKind::CertificateOutOfDate,
+            ),
+            (ErrorKind::ConnectionReset.into(), FaultKind::ConnectionLost),
+        ] {
+            assert_eq!(fault_kind_of_break(&Http1Error::Io(error)), expected);
         }
     }
 }

@@ -20,10 +20,10 @@ use super::attempt::{Attempt, AttemptError, Cause};
 use super::login::{self, Logins};
 use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::LoadBalancer;
-use crate::proxy::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner};
+use crate::proxy::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner, is_grpc_unavailable};
 use crate::proxy::connection::Interim;
 use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc};
-use crate::proxy::progress::is_grpc_unavailable;
+use crate::proxy::progress::Progress;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::router::RetryPolicy;
 use crate::proxy::router::requests::rewrite_host;
@@ -47,8 +47,8 @@ pub struct Delivery<'a> {
     /// Passes interim (1xx) responses on to the client.
     pub interim: &'a Interim<'a>,
     pub deadline: Option<&'a Deadline>,
-    /// Identifies the client's request in the debug log.
-    pub request_number: Option<u64>,
+    /// The progress of the client's request.
+    pub(in crate::proxy) progress: &'a Progress,
 }
 
 /// The result of sending a request to one service instance. The `Lease` holds the request's
@@ -84,6 +84,7 @@ impl Delivery<'_> {
         let result = loop {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
+            let mut now = services::now();
             // NTLM and Negotiate authenticate a whole connection, so use the one on which this
             // client has logged in.
             let (target, login_connection) = match self.logins.take(service, &selection) {
@@ -95,8 +96,8 @@ impl Delivery<'_> {
                     // connection that was kept for that login. That connection uses HTTP/1, so an
                     // HTTP/2 request cannot use it, and a retry should go to another instance.
                     drop(unusable);
-                    let target = self.select(&selection, &attempts.tried, last_result.as_deref());
-                    (target, None)
+                    let last = last_result.as_deref();
+                    (self.select(&selection, &attempts.tried, last, now), None)
                 }
             };
             let Some(target) = target else {
@@ -113,10 +114,11 @@ impl Delivery<'_> {
                 request.body_mut().restart();
                 if self.needs_back_off(target, &attempts) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
+                    now = services::now();
                 }
             }
             tracing::debug!(
-                request = self.request_number,
+                request = self.progress.number,
                 service = service.name,
                 instance = target.instance.id,
                 address = target.instance.address,
@@ -124,9 +126,9 @@ impl Delivery<'_> {
                 "sending the request to an instance"
             );
             let saved_headers = self.save_headers(request, is_http1);
-            let result = self.attempt(request, target, login_connection).await;
+            let result = self.attempt(request, target, login_connection, now).await;
             let will_retry = self.claim_retry(&result, request, &mut attempts);
-            if self.request_number.is_some() {
+            if self.progress.number.is_some() {
                 self.log_attempt(target, &result, will_retry);
             }
             if result.is_err() {
@@ -147,7 +149,7 @@ impl Delivery<'_> {
 
     #[cold]
     fn log_attempt(&self, target: &Target, result: &AttemptResult, will_retry: bool) {
-        let request = self.request_number;
+        let request = self.progress.number;
         let instance = &*target.instance.id;
         match result {
             Ok((response, _)) => {
@@ -217,8 +219,8 @@ impl Delivery<'_> {
         selection: &'a Selection,
         tried: &[String],
         last: Option<&AttemptResult>,
+        now: Duration,
     ) -> Option<&'a Target> {
-        let now = services::now();
         let key = self.route.key;
         let choice = selection::Request {
             now,
@@ -257,6 +259,7 @@ impl Delivery<'_> {
         request: &mut Request<RequestBody>,
         target: &Target,
         login_connection: Option<Connection>,
+        sent_at: Duration,
     ) -> AttemptResult {
         let Delivery {
             settings,
@@ -268,7 +271,7 @@ impl Delivery<'_> {
         let is_http2 = request.version() == Version::HTTP_2;
         let open_request = target.begin();
         let body = request.body().clone();
-        let sent_at = services::now();
+        self.progress.wait_for(target, sent_at);
         let is_authenticated =
             login_connection.is_some() || login::has_credentials(request.headers());
         let owner = self.connection_owner(is_authenticated);
@@ -431,7 +434,7 @@ fn record_outcome(
             status = response.status();
             if (502..=504).contains(&status.as_u16()) {
                 (RequestResult::Failed, status.as_str())
-            } else if is_http2 && is_grpc_unavailable(response) {
+            } else if is_http2 && is_grpc_unavailable(response.headers()) {
                 (RequestResult::Failed, "UNAVAILABLE")
             } else {
                 (RequestResult::Good, "")
@@ -445,6 +448,10 @@ fn record_outcome(
         // The instance is not to blame for this error, so its statistics stay as they are.
         Err(_) => return,
     };
+    let now = services::now();
+    if sent.is_ok() {
+        target.note_response(now);
+    }
     // A failure over an HTTP version that the instance does not support is not counted. Otherwise,
     // one client could eject it for everyone by asking for gRPC or for an upgrade.
     if matches!(verdict, RequestResult::Failed) && target.lacks_protocol(is_http2) {
@@ -453,7 +460,6 @@ fn record_outcome(
     if matches!(verdict, RequestResult::Good) && sent.as_ref().is_ok_and(proves_protocol) {
         target.add_protocol(is_http2);
     }
-    let now = services::now();
     target.add_latency(now.saturating_sub(sent_at), now);
     if let Some(ejection_time) = target.learn(verdict, now) {
         target.set_reason(reason);

@@ -78,7 +78,7 @@ impl RequestContext<'_> {
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,
-            request_number: self.progress.number,
+            progress: self.progress,
         };
         let mut request = Request::from_parts(head, RequestBody::default());
         let (answer, lease) = delivery.run(&mut request).await?;

@@ -130,8 +130,8 @@ pub struct Forward {
     /// An observer that the proxy notifies of the request's progress. It is ignored if the handler
     /// has already registered an observer with [`Dispatch::watch`].
     pub exchange: Option<Rc<dyn Exchange>>,
-    /// Counts whether a TCP connection reaches an instance. For an HTTP request, use
-    /// [`Dispatch::count_in`], which also counts refusals.
+    /// Counts how the request ends, or whether the TCP connection reaches an instance. To count the
+    /// handler's own refusals too, use [`Dispatch::count_in`].
     pub tally: Option<Arc<Tally>>,
 }
 
@@ -202,7 +202,7 @@ impl Dispatch<'_> {
     /// Chooses the tally that counts the request when it ends. A later call replaces the choice.
     #[inline]
     pub fn count_in(self, tally: &Arc<Tally>) {
-        self.progress.count_in(tally);
+        self.progress.count_in(tally.clone());
     }
 
     /// Counts the request as served, whatever its response will be. Use this for a 5xx response

@@ -92,9 +92,7 @@ pub(in crate::proxy) async fn prepare(
         Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, context)?,
         Destination::Service(service) => NextHop::of_service(listener_pools, service),
     };
-    if mode == ProxyMode::Reverse
-        && let Some(tally) = &next_hop.service.tally
-    {
+    if let Some(tally) = forward.tally.or_else(|| next_hop.service.tally.clone()) {
         context.progress.count_in(tally);
     }
     // A gRPC call needs HTTP/2, and is recognized by its `Content-Type`, which the handler may have

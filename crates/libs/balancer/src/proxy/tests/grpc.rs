@@ -280,6 +280,23 @@ async fn a_quiet_call_that_ends_is_unavailable() {
     assert_eq!(answer.status(), 200);
     let body = answer.into_body().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "14");
+    let traffic = super::tallies::next_traffic(&world);
+    assert_eq!((traffic.served, traffic.failed), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_is_unavailable_from_the_start_counts_as_failed() {
+    let is_unavailable: Behaviour = |_, stream| {
+        let mut frames = RawClient::accept(stream);
+        let (_, _, id) = frames.next().unwrap();
+        // The status 200, and one literal header, in a frame that ends the stream.
+        frames.send(&frame(1, 5, id, b"\x88\x00\x0bgrpc-status\x0214"));
+        while frames.next().is_some() {}
+    };
+    let world = World::start(LoadBalancer::default(), &[is_unavailable]);
+    let (_messages, answer) = Client::connect(&world).await.begin(GRPC, "").await;
+    assert_eq!(answer.headers()["grpc-status"], "14");
+    assert_eq!(super::tallies::next_traffic(&world).failed, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

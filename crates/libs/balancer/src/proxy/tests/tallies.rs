@@ -12,7 +12,7 @@ fn traffic(world: &World) -> Option<Traffic> {
 }
 
 /// Waits until the balancer has counted a request.
-fn next_traffic(world: &World) -> Traffic {
+pub(super) fn next_traffic(world: &World) -> Traffic {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         if let Some(traffic) = traffic(world) {
@@ -74,40 +74,71 @@ fn a_refused_connection_names_the_instance_to_the_operator_only() {
     }
 }
 
-#[test]
-fn a_client_that_gives_up_on_a_hanging_instance_is_a_failure() {
-    let world = World::start(LoadBalancer::default(), &[hangs]);
-    for patience in [Duration::from_millis(1), Duration::from_secs(2)] {
-        let mut stream = world.connect();
-        stream.set_read_timeout(Some(patience)).unwrap();
-        stream
-            .write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
-            .unwrap();
-        assert!(stream.read(&mut [0]).is_err());
-        let failed = traffic(&world).map_or(0, |traffic| traffic.failed);
-        assert_eq!(failed, 0, "a client that leaves at once is not a failure");
-    }
-    let fault = next_traffic(&world).last_fault.unwrap();
-    assert_eq!(fault.kind, FaultKind::TimedOut);
+/// Sends a request, and disconnects if no response begins within `patience`.
+fn give_up_after(world: &World, patience: Duration) {
+    let mut stream = world.connect();
+    stream.set_read_timeout(Some(patience)).unwrap();
+    stream
+        .write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+        .unwrap();
+    let _ = stream.read(&mut [0]);
 }
 
 #[test]
-fn a_client_that_gives_up_while_others_are_served_is_not_a_failure() {
-    let tally = std::sync::Arc::<Tally>::default();
-    tally.count_served();
-    let [overtaken, alone] = [(); 2].map(|()| crate::proxy::progress::Progress::begin());
-    overtaken.count_in(&tally);
-    tally.count_served();
-    alone.count_in(&tally);
-    tally.count_refused();
-    assert_eq!(tally.take().unwrap().served, 3);
+fn one_hanging_instance_is_noticed_while_another_one_serves() {
+    let world = World::start(LoadBalancer::default(), &[answers, hangs]);
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                for _ in 0..2 {
+                    give_up_after(&world, Duration::from_secs(2));
+                }
+            });
+        }
+    });
+    let fault = loop {
+        if let Some(fault) = next_traffic(&world).last_fault {
+            break fault;
+        }
+    };
+    assert_eq!(fault.kind, FaultKind::TimedOut);
+    let address = world.addresses[1].to_string();
+    assert!(fault.text.contains(&address), "{}", fault.text);
+}
 
-    let began = Instant::now();
-    while began.elapsed() < PATIENCE_MIN {
-        std::thread::park_timeout(PATIENCE_MIN);
+#[test]
+fn a_route_with_nothing_but_cancelled_long_polls_does_not_fail() {
+    let world = World::start(LoadBalancer::default(), &[hangs]);
+    give_up_after(&world, Duration::from_secs(1));
+    assert_eq!(next_traffic(&world).failed, 0);
+}
+
+#[test]
+fn a_response_that_breaks_off_or_misses_its_deadline_is_one_failed_request() {
+    fn sends_half(stream: &mut BufReader<TcpStream>) {
+        read_head(stream);
+        let half = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf";
+        stream.get_mut().write_all(half).unwrap();
     }
-    overtaken.note_departure(None);
-    assert_eq!(tally.take(), None);
-    alone.note_departure(None);
-    assert_eq!(tally.take().unwrap().failed, 1);
+    fn closes(_: usize, stream: TcpStream) {
+        sends_half(&mut BufReader::new(stream));
+    }
+    fn stalls(_: usize, stream: TcpStream) {
+        let mut stream = BufReader::new(stream);
+        sends_half(&mut stream);
+        read_head(&mut stream);
+    }
+
+    let cases: [(Behaviour, _); 2] = [
+        (closes, FaultKind::ConnectionLost),
+        (stalls, FaultKind::TimedOut),
+    ];
+    for (behaviour, expected) in cases {
+        let settings = LoadBalancer {
+            request_timeout: Duration::from_secs(2).into(),
+            ..LoadBalancer::default()
+        };
+        let world = World::start(settings, &[behaviour]);
+        assert_eq!(fault_of_request(&world), Some(expected));
+    }
 }
