@@ -295,7 +295,7 @@ impl MeshControl {
 impl MeshMemory {
     /// Records a proxy's report about itself and its calls. The report is ignored unless it names
     /// the plan of a connected proxy. So are the calls of services that the proxy does not act for.
-    pub fn record(&self, outcomes: &Outcomes, report: ProxyOutcomes) {
+    pub fn record(&self, outcomes: &Outcomes, own_datacenter: &str, report: ProxyOutcomes) {
         let ProxyOutcomes {
             version,
             fault,
@@ -304,7 +304,7 @@ impl MeshMemory {
         self.roster.note_fault(version, fault);
         let services = self.roster.services_of(version);
         calls.retain(|calls| services.iter().any(|name| name == calls.own_service()));
-        self.calls.record(outcomes, calls);
+        self.calls.record(outcomes, own_datacenter, calls);
     }
 
     fn lock_status(&self) -> MutexGuard<'_, Option<CachedStatus>> {

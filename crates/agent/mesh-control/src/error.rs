@@ -3,11 +3,12 @@
 
 use tribune_api::messages;
 use tribune_cluster::ClusterError;
+use tribune_cluster::causes::cause_of_error;
 use tribune_mesh_control_core::{OverBudget, ReadError, Refusal};
 use tribune_mesh_model::NotAProxy;
 use tribune_mesh_rules::OVER_LIMIT;
 use tribune_mesh_rules::discovery_chain::ChainError;
-use tribune_reporting::Cause;
+use tribune_reporting::{Cause, TokenUse};
 use tribune_state::acl::Denial;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -92,15 +93,9 @@ impl From<Refusal> for ControlError {
 impl From<ControlError> for ReadError {
     fn from(error: ControlError) -> ReadError {
         let cause = match &error {
-            ControlError::Cluster(ClusterError::Denied(denial)) => {
-                return ReadError::denied(denial);
-            }
-            ControlError::Cluster(
-                ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited,
-            )
-            | ControlError::SigningLimit => Cause::Overloaded,
+            ControlError::Cluster(error) => cause_of_error(error, TokenUse::Proxy),
+            ControlError::SigningLimit => Cause::Overloaded,
             ControlError::OverLimit(_) => Cause::InvalidConfiguration,
-            // `NoLeader` proves no cause here, because it also stands for servers that are silent.
             _ => Cause::Unknown,
         };
         let text = error.to_string();

@@ -15,6 +15,7 @@ pub async fn inspect(
     sends_probes: bool,
 ) -> Inspection {
     let failure = memory.roster.failure(id);
+    // The roster knows the hidden instances only of a proxy that is connected.
     let Some(mut hidden) = memory.roster.hidden_instances(id) else {
         return Inspection {
             contact: Contact::NotConnected,

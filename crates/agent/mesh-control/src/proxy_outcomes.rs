@@ -32,8 +32,8 @@ impl ProxyTrackers {
     pub fn replace(&mut self, failures: BTreeMap<String, ProxyFailure>) {
         let mut earlier = std::mem::take(&mut self.failing);
         for (id, proxy) in failures {
-            // A proxy without a registration has no id, and goes by the name of its service.
-            let name = if is_described(&id) {
+            // The id of a proxy without a registration is made up, so use the name of its service.
+            let name = if is_unregistered(&id) {
                 &proxy.service
             } else {
                 &id
@@ -58,7 +58,7 @@ impl ProxyTrackers {
 
 /// True if the proxy is meant to be running, so that its failure is a problem.
 pub(crate) fn is_expected_to_run(local: &Local, id: &str, proxy: &ProxyFailure) -> bool {
-    if is_described(id) {
+    if is_unregistered(id) {
         return proxy.is_connected;
     }
     local.service(id).is_some()
@@ -73,6 +73,6 @@ pub(crate) fn is_out_of_service(local: &Local, id: &str) -> bool {
         .any(|check| check.service_id.as_str() == id && check.status == CheckStatus::Critical)
 }
 
-fn is_described(id: &str) -> bool {
+fn is_unregistered(id: &str) -> bool {
     id.starts_with(DESCRIBED_ID_START)
 }

@@ -106,22 +106,10 @@ pub struct ReadError {
 
 impl ReadError {
     pub fn denied(denial: &Denial) -> ReadError {
-        let token = TokenUse::Proxy;
-        let cause = if denial.is_unknown_token() {
-            Cause::TokenNotFound { token }
-        } else {
-            Cause::PermissionDenied { token }
-        };
-        let text = denial.to_string();
-        ReadError { cause, text }
-    }
-
-    /// True if the read failed because its token was denied.
-    pub fn is_denial(&self) -> bool {
-        matches!(
-            self.cause,
-            Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }
-        )
+        ReadError {
+            cause: Cause::of_denial(denial, TokenUse::Proxy),
+            text: denial.to_string(),
+        }
     }
 }
 
@@ -219,7 +207,7 @@ impl Subscriptions {
             // denied. Do not return that denial as an error, because the revocation is reported
             // separately.
             let is_revocation =
-                error.is_denial() && *reader == Reader::Proxy && *topic == Topic::Permissions;
+                error.cause.is_denial() && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
                 return Some(error);
             }

@@ -428,7 +428,7 @@ impl ProxyUpdater {
                 self.failover
                     .note_reading(source, *rank, is_confirmed, now_s)
             }
-            Err(error) if !is_local && !error.is_denial() => {
+            Err(error) if !is_local && !error.cause.is_denial() => {
                 self.failover.note_failure(source, now_s)
             }
             _ => false,
@@ -512,7 +512,7 @@ impl ProxyUpdater {
         }
         // Forget the permissions of a token that is now denied. `authorization` would otherwise go
         // on trusting them.
-        if error.is_denial() && *topic == Topic::Permissions {
+        if error.cause.is_denial() && *topic == Topic::Permissions {
             slot.reading = None;
         }
         slot.error = Some(error);
@@ -588,7 +588,9 @@ impl ProxyUpdater {
             (Some(_), _) => Authorization::Revoked(Cause::PermissionDenied {
                 token: TokenUse::Proxy,
             }),
-            (None, Some(error)) if error.is_denial() => Authorization::Revoked(error.cause.clone()),
+            (None, Some(error)) if error.cause.is_denial() => {
+                Authorization::Revoked(error.cause.clone())
+            }
             (None, _) => Authorization::Unknown,
         }
     }

@@ -1,8 +1,9 @@
 //! What a proxy tells its agent about its own health and its calls. The agent records this as the
 //! activities `ProxyUpdates` and `MeshCalls`, from which `tribune status` starts.
 //!
-//! Invariant: the version of the proxy's plan identifies the sender, because nobody else can guess
-//! it. A proxy can therefore report even after its token has been deleted.
+//! Invariant: the version of the proxy's plan identifies the sender, because each connection counts
+//! its versions from a random 63-bit number. A proxy can therefore report even after its token has
+//! been deleted.
 
 use serde::{Deserialize, Serialize};
 pub use tribune_outcomes::{Cause, Counts, Failure, LastFailure, TokenUse};
@@ -28,13 +29,16 @@ pub struct CallOutcomes {
     pub end: CallEnd,
     pub source: String,
     pub destination: String,
+    /// The datacenter of the destination. Only the source's proxy names it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub datacenter: String,
     pub counts: Counts,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Failure>,
 }
 
 /// Which of a call's two proxies is reporting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CallEnd {
     Source,

@@ -335,6 +335,11 @@ impl Planned {
         if !self.lookup.has_failed.load(Relaxed) {
             return None;
         }
+        self.failure_without_instances()
+    }
+
+    #[cold]
+    fn failure_without_instances(&self) -> Option<Failure> {
         let has_earlier_instances = self.backend.selection().targets().next().is_some();
         if has_earlier_instances {
             return None;

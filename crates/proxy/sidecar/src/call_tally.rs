@@ -3,8 +3,6 @@
 //!
 //! The statistics for the graph of services are separate, and are in `counters`.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,10 +13,8 @@ use tribune_outcomes::{Activity, Cause, Counts, Failure, Part, Record, Sample};
 /// Counts the calls to one target, or those that arrive from one service.
 #[derive(Default)]
 pub(crate) struct CallTally {
-    /// The balancer counts a call here once it has the head of a response, or a TCP connection.
+    /// The balancer counts each call here.
     pub tally: Arc<Tally>,
-    /// The calls that `tally` has counted as served, but that have failed afterwards.
-    late_failures: AtomicU64,
     history: Mutex<History>,
 }
 
@@ -39,12 +35,6 @@ pub(crate) struct Unreported {
 }
 
 impl CallTally {
-    /// Turns a call that was counted as served into a failure.
-    pub fn fail_late(&self, kind: FaultKind, error: &str) {
-        self.late_failures.fetch_add(1, Relaxed);
-        self.tally.count_failed(Fault::new(kind, error));
-    }
-
     /// Counts a call that was refused because the agent cannot read the target's instances.
     pub fn fail_lookup(&self, failure: &Failure) {
         self.history().lookup_cause = failure.cause.clone();
@@ -62,9 +52,8 @@ impl CallTally {
             }
             return;
         };
-        let late_failures = self.late_failures.swap(0, Relaxed);
         let counts = Counts {
-            attempts: traffic.served.saturating_sub(late_failures) + traffic.failed,
+            attempts: traffic.served + traffic.failed,
             failures: traffic.failed,
         };
         let last_failure = traffic.last_fault.map(|fault| {
@@ -126,6 +115,7 @@ fn cause_of(kind: FaultKind, lookup_cause: &Cause) -> Cause {
         FaultKind::TimedOut => Cause::TimedOut,
         FaultKind::ConnectionLost => Cause::ConnectionLost,
         FaultKind::Tls => Cause::TlsFailed,
+        FaultKind::CertificateOutOfDate => Cause::CertificateInvalid,
         FaultKind::TooManyOpenFiles => Cause::TooManyOpenFiles,
         FaultKind::Status(status) => Cause::ErrorStatus { status },
         _ => Cause::Unknown,
@@ -140,7 +130,8 @@ mod tests {
     fn a_call_that_fails_after_it_was_served_is_one_failed_attempt() {
         let calls = CallTally::default();
         calls.tally.count_served();
-        calls.fail_late(FaultKind::ConnectionLost, "reset");
+        let fault = Fault::new(FaultKind::ConnectionLost, "reset");
+        calls.tally.count_failed_late(fault);
         calls.sample(Duration::ZERO, |error| format!("db in dc1: {error}"));
 
         let due = calls.take_due(false).unwrap();

@@ -13,8 +13,7 @@ use tribune_mesh_model::plan::{Plan, Role};
 use tribune_mesh_rules::proxy_plan::live_routes;
 
 use crate::backends::{Backends, Planned};
-use crate::port_watch::PortState;
-use crate::probe;
+use crate::probe::{self, PortState};
 
 /// The most targets in one answer, which keeps it small, and limits the number of probes.
 const TARGETS_MAX: usize = 16;
@@ -142,7 +141,7 @@ impl UpstreamTarget {
     fn state(&self, now: Duration) -> TargetState {
         let planned = &self.planned;
         let selection = planned.backend.selection();
-        // A service that is away has only instances that were healthy a while ago.
+        // While no instance is healthy, the balancer keeps the last known ones. Do not count those.
         let instances = if selection.is_away() {
             0
         } else {

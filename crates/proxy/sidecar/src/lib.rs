@@ -25,7 +25,7 @@ mod normalizer;
 mod outcome;
 mod outcome_reports;
 mod outside;
-mod port_watch;
+mod port;
 mod probe;
 mod public_tls;
 mod routing;
@@ -38,23 +38,18 @@ mod tests;
 pub mod tls;
 pub mod traces;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_base::task::{Task, boxed, spawn_blocking};
 use tribune_mesh_model::inspection::Question;
 use tribune_mesh_model::outcomes::ProxyOutcomes;
-use tribune_mesh_model::plan::{self, Plan, Role};
-use tribune_mesh_model::stream::{
-    ALIVE_INTERVAL_S, Certificate, NOTE_CANNOT_LISTEN, REVOKED_WARNING, Report, Update,
-};
+use tribune_mesh_model::plan::{Plan, Role};
+use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, Certificate, REVOKED_WARNING, Report, Update};
 use tribune_outcomes::{Cause, Failure};
-use tribune_reporting::cause_of_io;
 use tribune_request_log::TraceSettings;
 use tribune_sorted::SortedMap;
 
@@ -65,7 +60,8 @@ use self::listener::{Listener, VirtualHosts};
 use self::monitor::Monitor;
 use self::outcome_reports::OutcomeReports;
 pub use self::outcome_reports::Reporter;
-use self::port_watch::{PortState, PortWatch};
+use self::port::Port;
+use self::probe::PortState;
 pub use self::public_tls::PublicTls;
 use self::tls::Identity;
 
@@ -77,8 +73,6 @@ const FILE_CHECK_TICKS: u64 = 3;
 /// How often the proxy reports the version of its plan again, in `TICK`s of one second each. The
 /// repetition makes up for a report that did not reach the agent.
 const REMINDER_TICKS: u64 = 60;
-/// How often the proxy tests that its ports can be reached, in `TICK`s of one second each.
-const PORT_TEST_TICKS: u64 = 3;
 /// How often the proxy reports calls that have succeeded, in `TICK`s of one second each. Failures
 /// are reported with the next tick.
 const SUCCESS_REPORT_TICKS: u64 = 3;
@@ -124,7 +118,6 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         reporter,
         heartbeat: JoinSet::new(),
         answers: JoinSet::new(),
-        port_watch: PortWatch::default(),
         certificate_fault: None,
         plan: Plan::default(),
         identities: SortedMap::new(),
@@ -149,7 +142,7 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         }
 
         // Close all ports first, and only then wait for their requests to finish.
-        let closing_ports: Vec<Task> = sidecar.ports.into_iter().map(close_port).collect();
+        let closing_ports: Vec<Task> = sidecar.ports.into_iter().map(Port::close).collect();
         for closing in closing_ports {
             closing.await;
         }
@@ -185,7 +178,6 @@ struct Sidecar {
     outcome_reports: OutcomeReports,
     /// The tasks that are answering questions of the agent.
     answers: JoinSet<()>,
-    port_watch: PortWatch,
     /// Why the proxy could not load the last certificate that it was sent.
     certificate_fault: Option<Failure>,
     monitor: Arc<Monitor>,
@@ -196,20 +188,6 @@ struct Sidecar {
     ports: Vec<Port>,
     access_log: Option<Arc<AccessLog>>,
     ticks: u64,
-}
-
-/// An address on which the proxy listens, or tries to.
-struct Port {
-    address: String,
-    listener: Arc<Listener>,
-    /// The balancer that serves the port, or `None` while the port cannot be opened.
-    balancer: Option<Proxy>,
-    /// The reason why the port cannot be opened.
-    fault: Option<Failure>,
-    /// True once the port has stopped accepting connections for good, because the proxy's service
-    /// was deregistered. Its open connections continue. If the service is registered again, a new
-    /// `Port` takes over the address.
-    is_draining: bool,
 }
 
 impl Sidecar {
@@ -363,8 +341,7 @@ impl Sidecar {
     /// Returns the state of the port for the plan's listener at `address`.
     fn port_state(&self, address: &str) -> PortState {
         let port = self.active_ports().find(|port| port.address == address);
-        port.map(|port| port.state(&self.port_watch))
-            .unwrap_or_default()
+        port.map(Port::state).unwrap_or_default()
     }
 
     /// Marks every listener of the plan as draining, including those for upstreams and metrics.
@@ -453,53 +430,16 @@ impl Sidecar {
             }
         }
         for port in old_ports {
-            tokio::spawn(close_port(port));
+            tokio::spawn(port.close());
         }
     }
 
     /// Tries to listen on each port that is not open yet.
     fn open_ports(&mut self) {
-        let unopened_ports = self
-            .ports
-            .iter_mut()
-            .filter(|port| port.balancer.is_none() && !port.is_draining);
-        for Port {
-            address,
-            listener,
-            balancer,
-            fault,
-            ..
-        } in unopened_ports
-        {
-            let start =
-                |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
-            let socket = match address.parse() {
-                // A socket on `::` also serves IPv4, regardless of the system's default.
-                Ok(address @ SocketAddr::V6(_)) => tribune_os::net::sockets::listen(address),
-                _ => tribune_os::net::sockets::listen_at(&**address),
-            };
-            match socket.and_then(start) {
-                Ok(started) => {
-                    *balancer = Some(started);
-                    *fault = None;
-                    tracing::info!(
-                        proxy = self.options.id,
-                        address,
-                        role = listener.purpose(),
-                        "the proxy is listening"
-                    );
-                    let _ = self
-                        .reports
-                        .try_send(Report::Listening(self.options.id.clone()));
-                }
-                Err(error) => {
-                    let reason = &error.to_string();
-                    self.monitor
-                        .warn("cannot listen: the proxy will retry", address, reason);
-                    let purpose = listener.purpose();
-                    let text = format!("{NOTE_CANNOT_LISTEN} {address} ({purpose}): {reason}");
-                    *fault = Some(Failure::new(cause_of_io(&error), &text));
-                }
+        for port in self.ports.iter_mut().filter(|port| port.awaits_opening()) {
+            if port.open(&self.plan, self.options.threads) {
+                let report = Report::Listening(self.options.id.clone());
+                let _ = self.reports.try_send(report);
             }
         }
     }
@@ -517,7 +457,7 @@ impl Sidecar {
     fn failure(&self) -> Option<Failure> {
         let of_backend = || Some(Failure::new(Cause::Unknown, self.backends.fault.as_ref()?));
         self.active_ports()
-            .find_map(|port| port.state(&self.port_watch).failure)
+            .find_map(|port| port.state().failure)
             .or_else(|| self.certificate_fault.clone())
             .or_else(of_backend)
     }
@@ -538,14 +478,6 @@ impl Sidecar {
             calls: self.monitor.due_outcomes(are_successes_due),
         };
         self.outcome_reports.send(outcomes);
-    }
-
-    fn test_ports(&mut self) {
-        self.port_watch.collect();
-        if self.ticks.is_multiple_of(PORT_TEST_TICKS) {
-            let addresses = self.active_ports().filter_map(Port::socket).collect();
-            self.port_watch.start_round(addresses);
-        }
     }
 
     /// Tells the agent that the proxy is alive, unless the proxy runs in the agent's own process.
@@ -582,7 +514,6 @@ impl Sidecar {
         if self.ticks.is_multiple_of(ALIVE_INTERVAL_S) {
             self.send_heartbeat();
         }
-        self.test_ports();
         self.report_outcomes();
         for report in self.monitor.tick() {
             let _ = self.reports.try_send(report);
@@ -590,76 +521,8 @@ impl Sidecar {
     }
 }
 
-impl Port {
-    fn unopened(address: String, listener: Arc<Listener>) -> Port {
-        Port {
-            address,
-            listener,
-            balancer: None,
-            fault: None,
-            is_draining: false,
-        }
-    }
-
-    /// Applies a new `plan` to this port. `listener_plan` is the plan's listener with this port's
-    /// address.
-    fn update(
-        &mut self,
-        plan: &Plan,
-        listener_plan: &plan::Listener,
-        virtual_hosts: Arc<VirtualHosts>,
-    ) {
-        self.listener.virtual_hosts.send_replace(virtual_hosts);
-        let begins_to_drain = listener_plan.is_draining && !self.is_draining;
-        self.is_draining |= listener_plan.is_draining;
-        let Some(balancer) = &self.balancer else {
-            return;
-        };
-        balancer.change(rules(plan, &self.listener));
-        if begins_to_drain {
-            balancer.stop_accepting();
-            tracing::info!(
-                proxy = self.listener.monitor.proxy,
-                address = self.address,
-                "the proxy's service is not registered: it has closed this port, and finishes the \
-                 open connections"
-            );
-        }
-    }
-
-    /// Returns the address of the port's socket, or `None` if the port is not open.
-    fn socket(&self) -> Option<SocketAddr> {
-        self.balancer.as_ref().map(Proxy::address)
-    }
-
-    fn state(&self, watch: &PortWatch) -> PortState {
-        let socket = self.socket();
-        let blocked = socket.and_then(|socket| watch.failure_of(socket));
-        PortState {
-            socket,
-            failure: self.fault.as_ref().or(blocked).cloned(),
-        }
-    }
-
-    fn has_drained(&self) -> bool {
-        self.is_draining && self.balancer.as_ref().is_none_or(Proxy::has_ended)
-    }
-}
-
-fn rules(plan: &Plan, listener: &Arc<Listener>) -> Rules {
-    Rules::of_acceptor(listener.clone(), plan.limits, plan.trusted_proxies.clone())
-}
-
 fn has_tls_ingress(plan: &Plan) -> bool {
     plan.listeners
         .iter()
         .any(|listener| listener.role == Role::TlsIngress)
-}
-
-/// Stops accepting connections at once. The returned task completes after the port's last request.
-fn close_port(port: Port) -> Task {
-    if let Some(balancer) = &port.balancer {
-        balancer.stop_accepting();
-    }
-    boxed(async { drop(spawn_blocking(move || drop(port)).await) })
 }

@@ -255,6 +255,7 @@ impl Monitor {
                 end: CallEnd::Source,
                 source: callee.source.clone(),
                 destination: callee.destination()?,
+                datacenter: callee.datacenter.clone(),
                 counts,
                 last_failure,
             })
@@ -268,6 +269,7 @@ impl Monitor {
                 end: CallEnd::Destination,
                 source: pair.source.clone(),
                 destination: pair.destination.clone(),
+                datacenter: String::new(),
                 counts,
                 last_failure,
             })
@@ -541,11 +543,12 @@ mod tests {
         };
         let sent = monitor.sent_counters("web", expected, &query);
         let kind = tribune_balancer::proxy::FaultKind::NoInstance;
-        sent.outcomes
-            .fail_late(kind, &format!("no instance of {id}"));
+        let fault = tribune_balancer::proxy::Fault::new(kind, format!("no instance of {id}"));
+        sent.outcomes.tally.count_failed(fault);
         monitor.sample();
 
         let calls = monitor.due_outcomes(false).remove(0);
+        assert_eq!(calls.datacenter, "dc1");
         assert_eq!(
             calls.last_failure.unwrap().error,
             "calling db in dc1: no instance of a prepared query"

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use tribune_balancer::proxy::{Failure, FaultKind, PATIENCE_MIN};
+use tribune_balancer::proxy::{Failure, Fault, FaultKind, PATIENCE_MIN};
 use tribune_state::mesh_traffic::FailureCause;
 
 use crate::counters::{Counters, SentCounters};
@@ -56,22 +56,14 @@ impl CallOutcome {
             Failure::Timeout => FailureCause::Timeout,
             Failure::Broken => FailureCause::Broken,
         };
-        let (late_kind, late_error) = match failure {
-            Failure::Timeout => (FaultKind::TimedOut, "the response did not end in time"),
-            _ => (FaultKind::ConnectionLost, "the response broke off"),
-        };
         if let Some(sent) = self.sent_counters.take() {
             sent.add_failure(cause);
-            if has_head {
-                sent.outcomes.fail_late(late_kind, late_error);
-            }
         }
         // A response that broke off after its head is counted here. Without a head, the proxy sends
         // its client an error response, and `count_error` counts the failure then.
         if has_head && self.add_error_once(counters) {
             // The proxies at both ends see the broken response, and both count it.
             counters.add_late_error();
-            counters.outcomes.fail_late(late_kind, late_error);
         }
         counters.note_cause(cause);
     }
@@ -115,14 +107,20 @@ impl CallOutcome {
     /// normally reports the same failure to the cluster's leader. The leader adds the caller's
     /// unanswered calls to the destination's errors, but not the caller's error responses, so the
     /// failure counts only once.
+    ///
+    /// In the destination's proxy, this records that the application has reset the connection.
     pub fn reject(&self, counters: &Counters) {
+        let lost = |error| Fault::new(FaultKind::ConnectionLost, error);
         // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
         // same call is therefore never counted as an error twice.
         if let Some(sent) = self.sent_counters.take() {
             sent.add_rejection();
-            let error = "the destination's proxy closed the connection before its first byte";
-            sent.outcomes.fail_late(FaultKind::ConnectionLost, error);
             counters.add_error();
+            let fault = lost("the other end closed the connection before its first byte");
+            sent.outcomes.tally.count_failed_late(fault);
+        } else if self.is_for_application {
+            let fault = lost("the application reset the connection before its first byte");
+            counters.outcomes.tally.count_failed_late(fault);
         }
     }
 
@@ -213,6 +211,17 @@ mod tests {
         broken.fail(&incoming.counters, Failure::Broken, true);
         let report = incoming.report(1, "web").unwrap();
         assert_eq!((report.calls.errors, report.late_errors), (3, 2));
+    }
+
+    #[test]
+    fn a_destination_names_its_application_if_that_resets_a_connection() {
+        let counters = Counters::default();
+        counters.outcomes.tally.count_served();
+        CallOutcome::new(None, true).reject(&counters);
+        let traffic = counters.outcomes.tally.take().unwrap();
+        assert_eq!((traffic.served, traffic.failed), (0, 1));
+        let error = traffic.last_fault.unwrap().text;
+        assert!(error.starts_with("the application reset"), "{error}");
     }
 
     #[test]

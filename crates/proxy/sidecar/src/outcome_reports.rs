@@ -98,6 +98,7 @@ mod tests {
             end: CallEnd::Source,
             source: "web".to_owned(),
             destination: "db".to_owned(),
+            datacenter: "dc1".to_owned(),
             counts: Counts::default(),
             last_failure: Some(failure.clone()),
         };

@@ -154,7 +154,8 @@ impl Connection {
         }
     }
 
-    /// Like `route`, for an HTTP request. This also has the balancer count how the request ends.
+    /// Like `route`, for an HTTP request.
+    #[inline]
     pub fn route_request(
         self: Rc<Self>,
         head: &mut Parts,
@@ -162,13 +163,7 @@ impl Connection {
         dispatch: Dispatch<'_>,
     ) -> Result<Decision, Refusal> {
         self.request_number.set(dispatch.request_number());
-        let decision = self.route(Some(head), origin);
-        if let Ok(Decision::Forward(forward)) = &decision
-            && let Some(tally) = &forward.tally
-        {
-            dispatch.count_in(tally);
-        }
-        decision
+        self.route(Some(head), origin)
     }
 
     /// Checks a request against the intentions, and decides whether to forward, answer or refuse

@@ -146,7 +146,12 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
                 api.caches.mesh.roster.confirm(version, Some(&fault))
             }
             Report::Alive(version) => api.caches.mesh.roster.note_alive(version),
-            Report::Outcomes(report) => api.caches.mesh.record(&api.monitoring.outcomes, *report),
+            Report::Outcomes(report) => {
+                let datacenter = &api.config.node.datacenter;
+                api.caches
+                    .mesh
+                    .record(&api.monitoring.outcomes, datacenter, *report);
+            }
             Report::Answer(answer) => api.caches.mesh.questions.deliver(answer),
         }
         Ok(())

@@ -11,6 +11,7 @@ mod dial;
 pub(crate) mod responder;
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,14 +19,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tribune_balancer::proxy::{Refusal, http_protocols};
-use tribune_base::task::spawn_blocking;
 use tribune_mesh_model::inspection::{ProbeStep, Stage, StepResult};
+use tribune_reporting::{Failure, Port};
 
 use self::dial::{Dial, TlsStream, tls_failure};
 use crate::backends::{Planned, balancer_settings};
-use crate::port_watch::{self, PortState};
 use crate::tls::is_hang_up;
 
+/// Names a port of the proxy in the error of a port test.
+pub(crate) const PORT_PURPOSE: &str = "proxy";
 /// The end of a probe's TLS server name, in place of the trust domain.
 const SERVER_NAME_END: &str = "path.probe.invalid";
 /// The ALPN name with which the destination's proxy agrees to answer a probe.
@@ -41,8 +43,17 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 /// handshake. The probe waits this long for such a rejection.
 const REJECTION_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Probes the path from the listener `port` to the instances of `target`. Returns the steps for the
-/// first instance that fails, or else for the first instance.
+/// Whether the proxy listens at an address.
+#[derive(Clone, Default)]
+pub(crate) struct PortState {
+    /// The address of the socket, or `None` if the port is not open.
+    pub socket: Option<SocketAddr>,
+    /// Why clients cannot connect.
+    pub failure: Option<Failure>,
+}
+
+/// Probes the path from the listener `port` to the instances of `target`. Returns the steps for one
+/// instance, which is one that fails if there is any.
 pub(crate) async fn send(port: PortState, target: Arc<Planned>) -> Vec<ProbeStep> {
     let mut steps = Vec::new();
     if let Err(failed) = run(port, &target, &mut steps).await {
@@ -95,7 +106,7 @@ async fn test_listener(port: PortState) -> Result<ProbeStep, ProbeStep> {
         let error = error.unwrap_or_else(|| "the port is not open".to_owned());
         return Err(ProbeStep::failed(Stage::Listener, error));
     };
-    if let Ok(Some(failure)) = spawn_blocking(move || port_watch::test(address)).await {
+    if let Some(failure) = Port::Tcp(address).test(PORT_PURPOSE).await {
         return Err(ProbeStep::failed(Stage::Listener, failure.error));
     }
     let detail = format!("the proxy listens on {address}");
@@ -143,7 +154,8 @@ async fn probe_instance(dial: &mut Dial, target: &Planned) -> Result<(), ProbeSt
     let name = if target.server_name.is_empty() {
         SERVER_NAME_END.to_owned()
     } else {
-        format!("{}{SERVER_NAME_END}", target.target.server_name)
+        let name_without_trust_domain = &target.target.server_name;
+        format!("{name_without_trust_domain}{SERVER_NAME_END}")
     };
 
     let mut stream = match dial.handshake(socket, probe_config.into(), &name).await {
