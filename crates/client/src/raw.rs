@@ -8,7 +8,7 @@ use tribune_api::agent::WARNING_HEADER;
 use tribune_api::operator::backup::RestoreReport;
 
 pub use crate::call::Call;
-pub use crate::call::obstacle::Obstacle;
+pub use crate::call::obstacle::{Obstacle, is_unknown_token};
 use crate::call::transport::header_text;
 use crate::call::{Read, WAIT_DEFAULT, Write, json};
 use crate::config::Endpoint;

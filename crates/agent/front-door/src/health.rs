@@ -122,6 +122,13 @@ impl HealthInspector {
         Some(Failure::new(cause.unwrap_or_default(), &texts.join("; ")))
     }
 
+    /// Returns the error if the token may not read the catalog.
+    pub fn catalog_denial(&self) -> Option<String> {
+        let error = self.progress.problem.borrow().clone()?;
+        let is_denial = error.cause().is_denial();
+        is_denial.then(|| format!("the balancer cannot follow the catalog: {error}"))
+    }
+
     /// Describes the problems and the refused tags. The address and the certificates stay empty.
     pub fn state(&self) -> BalancerState {
         let report = report(&self.edge, self.problems()).unwrap_or_default();

@@ -8,10 +8,11 @@ use tribune_acme::{CertificateFile, CertificateStatus};
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
+use tribune_balancer::proxy::{Fault, FaultKind};
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_edge::{Edge, RouteTraffic};
-use tribune_outcomes::Failure;
 use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::{Cause, Failure};
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow, StepRow};
 use tribune_routes::inquiry::Site;
 use tribune_routes::model::{Action, Origin, Route, Step, Transport};
@@ -72,7 +73,22 @@ impl Observer {
 
     /// Returns the traffic of each route that has had requests since the previous call.
     pub fn take_traffic(&self) -> Vec<RouteTraffic> {
-        self.edge.take_traffic()
+        let mut counted = self.edge.take_traffic();
+        if let Some(denial) = self.inspector.catalog_denial() {
+            // A balancer that may not read the catalog cannot know that a service is missing.
+            let faults = counted
+                .iter_mut()
+                .filter_map(|route| route.traffic.last_fault.as_mut());
+            for fault in faults.filter(|fault| fault.kind == FaultKind::NoInstance) {
+                *fault = Fault::new(FaultKind::InstancesUnread, &denial);
+            }
+        }
+        counted
+    }
+
+    /// Returns why a query for instances has last failed, even if that query has ended since.
+    pub fn last_update_cause(&self) -> Cause {
+        self.inspector.progress.updates.last_cause()
     }
 
     /// Returns what keeps the routes, the instances or the mesh certificate from being updated.
@@ -221,7 +237,7 @@ impl Observer {
             ..UrlReport::default()
         };
 
-        if explanation.outcome == Outcome::NoRoute {
+        if explanation.outcome == Outcome::NoRoute && self.inspector.catalog_denial().is_none() {
             report.problems.extend(self.lost_route(&question, &table));
         }
         let route_row = explanation.route.as_ref();
@@ -264,7 +280,7 @@ impl Observer {
         let mut routes = lost.iter().rev().map(|entry| &entry.route);
         let route = routes.find(|route| question.matches(route, table.settings()))?;
         Some(format!(
-            "the route from the {} has disappeared with the last instance of that service",
+            "the route from the {} is gone, because the balancer sees no instance of that service",
             route.origin
         ))
     }
@@ -515,6 +531,11 @@ mod tests {
                 .contains("urlprefix-a/")
         };
         assert!(is_named("http://a/") && !is_named("http://b/"));
+
+        let sees_nothing = Arc::new(crate::catalog::CatalogError::SeesNothing);
+        let problem = &observer.inspector.progress.problem;
+        problem.send_replace(Some(sees_nothing));
+        assert!(!is_named("http://a/"), "the service may only be hidden");
     }
 
     #[tokio::test]

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_api::messages::NO_LEADER;
+use tribune_client::raw::is_unknown_token;
 use tribune_client::{Error, ErrorKind};
 use tribune_outcomes::{Cause, Failure, TokenUse};
 
 use crate::agent_api::Denial;
 
-/// The message with which an agent refuses a token that does not exist.
-const UNKNOWN_TOKEN: &str = "ACL not found";
 pub(crate) const PERMISSION_DENIED: Cause = Cause::PermissionDenied {
     token: TokenUse::Balancer,
 };
@@ -59,6 +58,10 @@ pub(crate) struct QueryOutcome<'a> {
 
 impl QueryOutcome<'_> {
     pub fn succeeded(&self) {
+        self.clear();
+    }
+
+    fn clear(&self) {
         self.failures.state().by_query.remove(&self.query);
     }
 
@@ -71,22 +74,39 @@ impl QueryOutcome<'_> {
 
 impl Drop for QueryOutcome<'_> {
     fn drop(&mut self) {
-        self.succeeded();
+        self.clear();
     }
 }
 
 /// Returns the cause that a failed request to the agent proves. The HTTP API tells some of them
 /// apart only by its fixed messages.
 pub(crate) fn cause_of_request(error: &Error) -> Cause {
-    let says = |message| matches!(error, Error::Status { body, .. } if body.contains(message));
+    if error.kind() == ErrorKind::Timeout {
+        return Cause::TimedOut;
+    }
+    let Error::Status { status, body } = error else {
+        return Cause::Unknown;
+    };
     match Denial::of(error) {
         Some(Denial::BlockedEndpoint) => Cause::InvalidConfiguration,
-        Some(Denial::Token) if says(UNKNOWN_TOKEN) => Cause::TokenNotFound {
+        Some(Denial::Token) if is_unknown_token(*status, body.as_bytes()) => Cause::TokenNotFound {
             token: TokenUse::Balancer,
         },
         Some(Denial::Token) => PERMISSION_DENIED,
-        None if says(NO_LEADER) => Cause::NoLeader,
-        None if error.kind() == ErrorKind::Timeout => Cause::TimedOut,
+        None if body.contains(NO_LEADER) => Cause::NoLeader,
         None => Cause::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deleted_token_is_told_from_one_that_lacks_a_permission() {
+        let cause = |body: &str| cause_of_request(&Error::refusal(403, body.as_bytes()));
+        let token = TokenUse::Balancer;
+        assert_eq!(cause("ACL not found\n"), Cause::TokenNotFound { token });
+        assert_eq!(cause("Permission denied"), PERMISSION_DENIED);
     }
 }

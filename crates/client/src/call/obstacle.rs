@@ -94,15 +94,18 @@ impl Obstacle {
                 Some(Obstacle::AlreadyBootstrapped)
             }
             StatusCode::FORBIDDEN if says(PERMISSION_DENIED) => Some(Obstacle::Denied),
-            StatusCode::FORBIDDEN if body.trim_ascii() == UNKNOWN_TOKEN => {
-                Some(Obstacle::UnknownToken)
-            }
+            _ if is_unknown_token(status.as_u16(), body) => Some(Obstacle::UnknownToken),
             StatusCode::BAD_REQUEST if NEEDS_HTTPS.into_iter().any(says) => {
                 Some(Obstacle::NeedsHttps)
             }
             _ => None,
         }
     }
+}
+
+/// Returns true if a response says that the cluster does not know the request's token.
+pub fn is_unknown_token(status: u16, body: &[u8]) -> bool {
+    status == StatusCode::FORBIDDEN && body.trim_ascii() == UNKNOWN_TOKEN
 }
 
 fn is_empty_list(call: &Call, response: &Response<bytes::Bytes>) -> bool {

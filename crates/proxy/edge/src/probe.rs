@@ -13,14 +13,16 @@ use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage};
 
 use crate::forwarded;
 
-/// Removes the header that marks a probe. Returns true if the request had it, and its client may
-/// learn the stage.
+/// Removes the header that marks a `HEAD` request as a probe. Returns true if the request had it,
+/// and its client may learn the stage.
 #[inline]
 pub(crate) fn take_mark(head: &mut Parts, client: IpAddr) -> bool {
-    head.method == Method::HEAD && head.headers.remove(PROBE_HEADER).is_some()
-        && is_private(client)
-        // Behind a proxy that is not trusted, `client` is that proxy's private address.
-        && forwarded::earlier_hops(head).all(is_private)
+    if head.method != Method::HEAD {
+        return false;
+    }
+    let was_marked = head.headers.remove(PROBE_HEADER).is_some();
+    // Behind a proxy that is not trusted, `client` is that proxy's private address.
+    was_marked && is_private(client) && forwarded::earlier_hops(head).all(is_private)
 }
 
 fn is_private(address: IpAddr) -> bool {

@@ -63,23 +63,25 @@ fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
         return;
     };
     let action = &entry.route.action;
-    let mut add = |service: &str, is_named_by_host, traffic| {
-        counted.push(RouteTraffic {
-            route: Some(plan.name.to_string()),
-            service: service.to_owned(),
-            is_named_by_host,
-            traffic,
-        });
+    let of_service = |service: &str, traffic| RouteTraffic {
+        route: Some(plan.name.to_string()),
+        service: service.to_owned(),
+        is_named_by_host: false,
+        traffic,
     };
     for split in &plan.splits {
-        if !matches!(action, Action::ForwardByHost(_)) {
-            if let Some(traffic) = split.tally.take() {
-                add(&split.slot.key().service, false, traffic);
-            }
-        } else if let Ok(backend) = split.slot.backend() {
+        if let Action::ForwardByHost(_) = action {
+            let Ok(backend) = split.slot.backend() else {
+                continue;
+            };
             for (service, traffic) in backend.family().take_named_traffic() {
-                add(&service, true, traffic);
+                counted.push(RouteTraffic {
+                    is_named_by_host: true,
+                    ..of_service(&service, traffic)
+                });
             }
+        } else if let Some(traffic) = split.tally.take() {
+            counted.push(of_service(&split.slot.key().service, traffic));
         }
     }
     if let Some(mut traffic) = plan.tally.take() {
@@ -94,7 +96,7 @@ fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
         };
         let service = first_backend.map(|key| key.service.as_str());
         let service = service.or(entry.route.origin.service());
-        add(service.unwrap_or_default(), false, traffic);
+        counted.push(of_service(service.unwrap_or_default(), traffic));
     }
 }
 
@@ -114,8 +116,8 @@ struct LostRoute {
 }
 
 impl LostRoutes {
-    /// Notes the current instances of a service that still has its routes. `rows` is empty while
-    /// their agent may only be restarting.
+    /// Notes the current instances of a service that still has its routes. Empty `rows` may only
+    /// mean that their agent is restarting, so they change nothing about maintenance mode.
     pub fn note_present(&self, service: &str, rows: &Rows) {
         self.forget(service);
         if rows.is_empty() {
@@ -163,7 +165,7 @@ impl LostRoutes {
         let mut entries = routes.iter().rev().map(|lost| &lost.entry);
         let found = entries.find(|entry| entry.route.matches(request));
         if let Some(plan) = found.and_then(|entry| entry.attached::<Plan>()) {
-            let text = "the route has disappeared with the last instance of its service";
+            let text = "the route is gone, because the balancer sees no instance of its service";
             plan.tally
                 .count_failed(Fault::new(FaultKind::NoInstance, text));
         }

@@ -22,7 +22,7 @@ use tribune_outcomes::balancer::{
 };
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Port, PortTest, Tracker};
 
-use super::route_trackers::{CatalogView, RouteKey, RouteTrackers};
+use super::route_trackers::{CountedRoute, RouteKey, RouteTrackers};
 
 /// A balancer cannot follow the catalog just after its start, or during an election. Its state
 /// mentions that only once it has lasted this long.
@@ -78,7 +78,7 @@ impl Reporting {
 }
 
 async fn keep_recording(outcomes: Outcomes, mut changes: watch::Receiver<Vec<Monitored>>) {
-    let mut routes = RouteTrackers::new(outcomes.clone());
+    let routes = RouteTrackers::new(&outcomes);
     let mut records = BTreeMap::<SocketAddr, BalancerRecord>::new();
     loop {
         {
@@ -89,13 +89,12 @@ async fn keep_recording(outcomes: Outcomes, mut changes: watch::Receiver<Vec<Mon
                     .entry(balancer.address)
                     .or_insert_with(|| BalancerRecord::new(&outcomes, balancer.address));
                 let update_failure = balancer.update_failure();
-                balancer.record_traffic(&mut routes, update_failure.as_ref());
+                balancer.record_traffic(&routes, update_failure.as_ref());
                 record.test_ports(balancer);
                 record.record_update(update_failure);
                 record.describe(balancer, BALANCERS_BYTES_MAX / balancers.len());
             }
         }
-        routes.forget_idle();
         if let Ok(Err(_)) = timeout(SAMPLE_INTERVAL, changes.changed()).await {
             return;
         }
@@ -110,28 +109,25 @@ impl Monitored {
         }
     }
 
-    fn record_traffic(&self, routes: &mut RouteTrackers, update_failure: Option<&Failure>) {
-        let cause = match (update_failure, &self.monitor) {
+    fn record_traffic(&self, routes: &RouteTrackers, update_failure: Option<&Failure>) {
+        let unread_cause = match (update_failure, &self.monitor) {
             (Some(failure), _) => failure.cause.clone(),
+            // The query for a service that a host has named ends as soon as it is refused.
             (None, Monitor::Plain { updates, .. }) => updates.last_cause(),
-            (None, Monitor::FrontDoor(_)) => Cause::Unknown,
-        };
-        let catalog = CatalogView {
-            cause,
-            is_remote: self.datacenter.is_some(),
+            (None, Monitor::FrontDoor(front_door)) => front_door.last_update_cause(),
         };
         for counted in self.take_traffic() {
-            let service = match &self.datacenter {
-                Some(datacenter) if !counted.service.is_empty() => {
-                    format!("{}.{datacenter}", counted.service)
-                }
-                _ => counted.service,
+            let key = RouteKey {
+                name: counted.route.unwrap_or_else(|| self.address.to_string()),
+                service: counted.service,
+                datacenter: self.datacenter.clone().unwrap_or_default(),
             };
-            let name = counted.route.unwrap_or_else(|| self.address.to_string());
-            let key = RouteKey { name, service };
-            if !counted.is_named_by_host || routes.is_worth_tracking(&key, &counted.traffic) {
-                routes.add(key, counted.traffic, &catalog);
-            }
+            let route = CountedRoute {
+                key,
+                is_named_by_host: counted.is_named_by_host,
+                traffic: counted.traffic,
+            };
+            routes.add(&route, &unread_cause);
         }
     }
 

@@ -65,6 +65,9 @@ struct Collector {
     /// The time at which the last snapshot started, as long as no service instance has arrived
     /// since. A catalog that stays empty for too long is reported as a problem.
     empty_since: Option<Instant>,
+    /// True if the last update was a snapshot that the agent sent because the token's permissions
+    /// have changed. An empty catalog is then reported at once.
+    follows_new_permissions: bool,
     /// True if the agent has lost contact with the leader, according to the last `bookmark` event
     /// (a status message in the change stream).
     is_cut_off: bool,
@@ -187,6 +190,9 @@ impl Collector {
         if !is_complete || event.id.is_none() {
             return Ok(None);
         }
+        if !self.update.is_empty() {
+            self.follows_new_permissions = self.update.reset == Some(ResetCause::Permissions);
+        }
         Ok(Some(std::mem::take(&mut self.update)))
     }
 
@@ -253,6 +259,7 @@ impl Collector {
             ..Update::default()
         };
         self.empty_since = Some(Instant::now());
+        self.follows_new_permissions = false;
     }
 
     fn add_instance(&mut self, change: Change<CheckServiceNode>, settings: &Settings) {
@@ -279,7 +286,7 @@ impl Collector {
         if self.is_cut_off {
             reader.report(Some(CatalogError::CutOff));
         } else if let Some(since) = self.empty_since {
-            if since.elapsed() >= EMPTY_TIME_MAX {
+            if self.follows_new_permissions || since.elapsed() >= EMPTY_TIME_MAX {
                 reader.report(Some(CatalogError::SeesNothing));
             }
         } else {
@@ -415,6 +422,32 @@ mod tests {
             Some((event.id.unwrap(), update.rows.len(), update.nodes.len()))
         };
         events.iter().map(add).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_catalog_that_new_permissions_have_emptied_is_reported_at_once() {
+        for (reason, is_reported) in [("rights", true), ("start", false)] {
+            let (problem, last_problem) = watch::channel(None);
+            let reader = Reader {
+                api: Arc::new(FakeAgent::streaming(|_| Ok(String::new()))),
+                settings: Arc::default(),
+                datacenter: String::new(),
+                sender: mpsc::channel(1).0,
+                problem,
+            };
+            let mut collector = Collector::default();
+            for name in ["reset", "ready"] {
+                assert!(last_problem.borrow().is_none());
+                let event = RawEvent {
+                    name: name.into(),
+                    id: Some("1-a".into()),
+                    data: format!(r#"{{"Reason": "{reason}"}}"#),
+                };
+                collector.add(&event, &reader.settings).unwrap();
+                collector.report_problem(&reader);
+            }
+            assert_eq!(last_problem.borrow().is_some(), is_reported, "{reason}");
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use tribune_outcomes::{Report, Reporter, ReporterKind};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_routes::inquiry::{ANSWER_PATH, OpenInquiry, REPORT_PATH, Receipt};
 
-/// How long the last report may delay the end of the process, and an answer the next one.
+/// The time limit for the final report, and for each answer.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(3);
 /// The pause before the last report is sent again.
 const LAST_REPORT_PAUSE: Duration = Duration::from_millis(100);

@@ -95,9 +95,9 @@ impl Cluster {
     /// Sends a request. `wait` is how long the agent may block it, or zero for an ordinary request.
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
         match timeout(wait + ANSWER_TIME_MAX, (self.send)(request)).await {
-            Ok(Ok(answer)) if is_token_unknown(&answer) => Err(AcmeError::Denied(
-                "to be replaced, since the servers do not know it".into(),
-            )),
+            Ok(Ok(answer)) if raw::is_unknown_token(answer.status, &answer.body) => Err(
+                AcmeError::Denied("to be replaced, since the servers do not know it".into()),
+            ),
             Ok(answer) => answer.map_err(|error| AcmeError::Cluster(error.to_string())),
             Err(_) => Err(AcmeError::Cluster("the request has timed out".to_owned())),
         }
@@ -257,10 +257,6 @@ fn decode<T: DeserializeOwned>(answer: &Fetched) -> Result<T, AcmeError> {
 /// Whether an operation of a transaction lacked a permission. The API says so only in the text.
 fn is_permission_denied(refusal: &str) -> bool {
     refusal.contains("Permission denied")
-}
-
-fn is_token_unknown(answer: &Fetched) -> bool {
-    answer.status == 403 && String::from_utf8_lossy(&answer.body).contains("ACL not found")
 }
 
 /// Builds the error that tells the operator which permission the token needs to access `key`.
