@@ -18,13 +18,16 @@ use tribune_cluster::{
 use tribune_outcomes::{Reporter, ReporterKind};
 use tribune_state::Caller;
 
+use super::catalog::instance;
 use super::run::SETTLE;
-use super::views::Servers;
+use super::views::{REGISTER, Servers};
 use crate::Options;
+use crate::wire::Connection;
 
 /// A multiple of the five seconds after which an idle agent asks for its server's status.
 const TURN: Duration = Duration::from_secs(20);
 const TURNS: usize = 5;
+const CHANGE_EVERY: Duration = Duration::from_millis(100);
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How many agents start in one second.
 const STARTS_PER_SECOND: u32 = 1000;
@@ -46,7 +49,12 @@ pub async fn healthy_agents(options: &Options, report: &mut Report) -> Result<()
     };
     let before = measure(&servers, idle()).await?;
     report.note("reports: CPU of all servers before", "%", before.percent());
-    // Older servers accept no reports. For them, that figure is the one to compare.
+    for _ in 0..turns {
+        let changing = measure(&servers, change_catalog(&servers, turn)).await?;
+        let what = "reports: CPU of all servers while the catalog changes";
+        report.note(what, "%", changing.percent());
+    }
+    // Older servers accept no reports. For them, the figures above are the ones to compare.
     let time = fleet.agents[0]
         .signal(Signal::Time, Caller::Anonymous)
         .await;
@@ -105,6 +113,23 @@ async fn await_connections(agents: &[ClientAgent]) -> Result<()> {
     while !agents.iter().all(|agent| agent.contact().known_leader) {
         ensure!(began.elapsed() < CONNECT_WAIT_MAX, "an agent has no server");
         sleep(SETTLE).await;
+    }
+    Ok(())
+}
+
+/// Changes the health of one instance again and again. A server looks at the whole catalog for its
+/// diagnosis only after a change.
+async fn change_catalog(servers: &Servers, time: Duration) -> Result<()> {
+    let mut connection = Connection::open(servers.http()).await?;
+    let mut ticks = interval(CHANGE_EVERY);
+    let began = Instant::now();
+    for status in ["warning", "passing"].into_iter().cycle() {
+        ticks.tick().await;
+        if began.elapsed() >= time {
+            break;
+        }
+        let body = instance(0, 0, status);
+        connection.ask("PUT", REGISTER, &body).await?.good()?;
     }
     Ok(())
 }

@@ -87,7 +87,7 @@ impl Servers {
         Ok(())
     }
 
-    fn http(&self) -> SocketAddr {
+    pub fn http(&self) -> SocketAddr {
         self.commands[0].http()
     }
 
@@ -112,7 +112,7 @@ impl Servers {
     }
 }
 
-const REGISTER: &str = "/v1/catalog/register";
+pub const REGISTER: &str = "/v1/catalog/register";
 
 /// A program at each of 1,000 agents waits for the changes of one service with 100 instances.
 pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {

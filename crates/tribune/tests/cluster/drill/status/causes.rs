@@ -82,7 +82,7 @@ fn truth(fault: &Fault) -> Truth {
             (_, Block::Reject) => (&[BLOCKED, REFUSED, CHECK], &[]),
         },
         Fault::FillDisk(_) => (&[DISK_FULL], &[SERVER_GONE]),
-        Fault::Kill(program) => match program.role {
+        Fault::Kill(program) | Fault::Terminate(program) => match program.role {
             Role::Agent => (&[AGENT_GONE, REFUSED], &[CHECK]),
             _ => (&[REFUSED, CHECK, REPORTER_GONE], &[]),
         },

@@ -14,8 +14,8 @@ use tribune_testkit::http::request_within;
 use tribune_testkit::recording::dig;
 
 use super::cluster::{
-    AGENT_DOOR, CLIENT_AGENTS, Cluster, DNS_PORT, DOOR_PORT, HTTP_PORT, Host, SERVERS,
-    STANDALONE_DOOR, Token,
+    AGENT_DOOR, CLIENT_AGENTS, Cluster, DNS_PORT, DOOR_PORT, HTTP_PORT, Host, Program, Role,
+    SERVERS, STANDALONE_DOOR, Token,
 };
 use super::services::{CALLED, CALLER_HOST, PUBLIC_SERVICES, UPSTREAM_PORT};
 
@@ -68,6 +68,16 @@ impl Client {
             | Request::Mesh(service) => Some(service),
             Request::ApiWrite => None,
         }
+    }
+
+    /// True if `program` is the agent or the balancer to which this client connects.
+    pub fn is_served_by(self, program: &Program) -> bool {
+        let role = match self.request {
+            Request::Mesh(_) => return false,
+            Request::FrontDoor(_) if self.host == STANDALONE_DOOR => Role::Balancer,
+            _ => Role::Agent,
+        };
+        program.host == self.host && program.role == role
     }
 
     pub fn name(self) -> String {
@@ -243,12 +253,20 @@ impl Clients {
         })
     }
 
-    /// Stops or resumes the clients of a host, as an operator does who restarts its agent.
-    pub fn set_suspended(&self, host: Host, is_suspended: bool) {
+    /// Pauses some clients, as an operator does before stopping the process that they use.
+    pub fn suspend(&self, is_chosen: impl Fn(Client) -> bool) {
+        for shared in self
+            .clients
+            .iter()
+            .filter(|shared| is_chosen(shared.client))
+        {
+            shared.settings.lock().expect("no panic").is_suspended = true;
+        }
+    }
+
+    pub fn resume(&self) {
         for shared in &self.clients {
-            if shared.client.host == host {
-                shared.settings.lock().expect("no panic").is_suspended = is_suspended;
-            }
+            shared.settings.lock().expect("no panic").is_suspended = false;
         }
     }
 

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tribune_testkit::Signal;
 
+use super::clients::Client;
 use super::cluster::{Cluster, Host, Program, Role};
 use super::machine::{self, Block, Socket};
 use crate::drill::rng::SeededRng;
@@ -47,6 +48,8 @@ pub enum Fault {
     },
     FillDisk(Host),
     Kill(Program),
+    /// Asks the program to end. A client agent then leaves the cluster.
+    Terminate(Program),
     Pause(Program),
     ShiftClock {
         host: Host,
@@ -74,9 +77,10 @@ impl Fault {
     pub fn host(&self) -> Option<Host> {
         match self {
             Fault::DeleteToken(_) => None,
-            Fault::BlockPort { program, .. } | Fault::Kill(program) | Fault::Pause(program) => {
-                Some(program.host)
-            }
+            Fault::BlockPort { program, .. }
+            | Fault::Kill(program)
+            | Fault::Terminate(program)
+            | Fault::Pause(program) => Some(program.host),
             Fault::FillDisk(host)
             | Fault::ShiftClock { host, .. }
             | Fault::RemoveFile { host, .. } => Some(*host),
@@ -85,9 +89,10 @@ impl Fault {
 
     pub fn program(&self) -> Option<&Program> {
         match self {
-            Fault::BlockPort { program, .. } | Fault::Kill(program) | Fault::Pause(program) => {
-                Some(program)
-            }
+            Fault::BlockPort { program, .. }
+            | Fault::Kill(program)
+            | Fault::Terminate(program)
+            | Fault::Pause(program) => Some(program),
             _ => None,
         }
     }
@@ -98,6 +103,12 @@ impl Fault {
             Fault::DeleteToken(token) => token["NodeIdentities"][0]["NodeName"] == host.node(),
             _ => self.host() == Some(host),
         }
+    }
+
+    /// True if the client pauses during the fault. An agent or a balancer that is asked to end
+    /// cannot be told from one that is no longer needed, so its own clients are moved away first.
+    pub fn suspends(&self, client: Client) -> bool {
+        matches!(self, Fault::Terminate(program) if client.is_served_by(program))
     }
 
     pub fn apply(&self, cluster: &mut Cluster) -> Result<()> {
@@ -121,6 +132,7 @@ impl Fault {
                 ensure!(is_full, "the disk was not filled");
             }
             Fault::Kill(program) => cluster.kill(&program.name),
+            Fault::Terminate(program) => cluster.stop(&program.name)?,
             Fault::Pause(program) => cluster.process(&program.name)?.pause()?,
             Fault::ShiftClock { host, seconds } => cluster.set_clock(*host, *seconds)?,
             Fault::RemoveFile { host, path, then } => {
@@ -138,7 +150,7 @@ impl Fault {
             Fault::DeleteToken(token) => cluster.put("acl/token", token).map(drop)?,
             Fault::BlockPort { .. } => machine::unblock_ports()?,
             Fault::FillDisk(host) => fs::remove_file(cluster.disk(*host).join(FILLER))?,
-            Fault::Kill(_) => {}
+            Fault::Kill(_) | Fault::Terminate(_) => {}
             Fault::Pause(program) => cluster.process(&program.name)?.signal(Signal::CONT)?,
             Fault::ShiftClock { host, .. } => cluster.set_clock(*host, 0)?,
             Fault::RemoveFile { host, path, then } => {
@@ -176,6 +188,9 @@ impl fmt::Display for Fault {
             }
             Fault::FillDisk(host) => write!(out, "fill the disk of {}", host.node()),
             Fault::Kill(program) => write!(out, "kill {} on {}", program.name, program.host.node()),
+            Fault::Terminate(program) => {
+                write!(out, "terminate {} on {}", program.name, program.host.node())
+            }
             Fault::Pause(program) => {
                 write!(out, "pause {} on {}", program.name, program.host.node())
             }
@@ -252,11 +267,8 @@ fn any_disk(_: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
 #[expect(clippy::unnecessary_wraps, reason = "it is a `Draw`")]
 fn any_process(cluster: &Cluster, rng: &mut SeededRng) -> Result<Fault> {
     let program = rng.pick(&cluster.programs());
-    Ok(if rng.one_in(2) {
-        Fault::Kill(program)
-    } else {
-        Fault::Pause(program)
-    })
+    let action = rng.pick(&[Fault::Kill, Fault::Terminate, Fault::Pause]);
+    Ok(action(program))
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is a `Draw`")]

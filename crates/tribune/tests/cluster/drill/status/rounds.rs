@@ -31,6 +31,9 @@ const STEADY_TIME: Duration = Duration::from_secs(2);
 /// One fault in this many is kept for [`LONG_FAULT_TIME`], to see what happens after it settled.
 const FAULTS_PER_LONG_FAULT: usize = 8;
 const LONG_FAULT_TIME: Duration = Duration::from_secs(35);
+/// When another server becomes the leader during a long fault that spares the servers. `status`
+/// must not forget the fault.
+const NEW_LEADER_TIME: Duration = Duration::from_secs(20);
 /// Ends a fault that never settles, such as one whose report keeps changing.
 const FAULT_TIME_MAX: Duration = Duration::from_secs(45);
 /// How long the cluster gets to recover, first by itself and then again after a restart.
@@ -82,10 +85,11 @@ impl Session {
         let is_long = self.rng.one_in(FAULTS_PER_LONG_FAULT);
         let started = Instant::now();
 
+        self.clients.suspend(|client| fault.suspends(client));
         let applied = fault.apply(&mut self.cluster);
         applied.with_context(|| fault.to_string())?;
         let mut round = self.begin_round();
-        let mut result = self.observe_fault(&fault, is_long, &mut round);
+        let mut result = self.observe_fault(&fault, is_long, &mut round)?;
         let host = fault.host().unwrap_or(self.cluster.entry);
         let mut logs = self.cluster.logs(host);
 
@@ -94,6 +98,7 @@ impl Session {
         }
         let repaired = fault.repair(&mut self.cluster);
         repaired.with_context(|| format!("repair: {fault}"))?;
+        self.clients.resume();
         let is_quick = self.await_recovery(&mut round);
         let mut has_recovered = is_quick;
         if !is_quick && let Some(host) = fault.host() {
@@ -121,7 +126,12 @@ impl Session {
     }
 
     /// Watches a fault until it is settled.
-    fn observe_fault(&self, fault: &Fault, is_long: bool, round: &mut Round) -> FaultResult {
+    fn observe_fault(
+        &self,
+        fault: &Fault,
+        is_long: bool,
+        round: &mut Round,
+    ) -> Result<FaultResult> {
         let started = Instant::now();
         let time_min = if is_long {
             LONG_FAULT_TIME
@@ -131,7 +141,12 @@ impl Session {
         let mut result = FaultResult::default();
         let mut previous = Report::default();
         let mut changed_at = started;
+        let mut needs_new_leader = is_long && !fault.host().is_some_and(Host::is_server);
         loop {
+            if needs_new_leader && started.elapsed() >= NEW_LEADER_TIME {
+                self.cluster.run("operator raft transfer-leader")?;
+                needs_new_leader = false;
+            }
             let observation = self.observe(round);
             let Observation {
                 at,
@@ -164,7 +179,7 @@ impl Session {
             let is_settled = are_all_reported && is_steady && is_understood && elapsed >= time_min;
             if is_settled || round.has_broken_first_rule() || elapsed >= FAULT_TIME_MAX {
                 result.fault_time = elapsed;
-                return result;
+                return Ok(result);
             }
             previous = report;
         }

@@ -14,6 +14,9 @@ use super::report::Report;
 const TRUE_CAUSES_PERCENT_MIN: usize = 90;
 /// With fewer reported faults, the share would be mostly chance, so it is not judged.
 const REPORTED_FAULTS_MIN: usize = 50;
+/// The second rule does not apply to a round of work in which a client fails. So that it still
+/// tests something, it must apply to at least half of the rounds, once there are this many.
+const WORK_ROUNDS_MIN: usize = 6;
 
 pub enum Violation {
     /// The first rule is broken.
@@ -160,7 +163,9 @@ impl Tally {
         let reported: usize = self.verdicts.values().sum();
         let has_enough_true_causes = reported < REPORTED_FAULTS_MIN
             || self.count(Verdict::True) * 100 >= reported * TRUE_CAUSES_PERCENT_MIN;
-        has_enough_true_causes && !self.has_violations()
+        let has_tested_second_rule = self.work_rounds < WORK_ROUNDS_MIN
+            || self.work_rounds_with_failed_clients * 2 <= self.work_rounds;
+        has_enough_true_causes && has_tested_second_rule && !self.has_violations()
     }
 
     fn end_round(&mut self, line: &str) {

@@ -103,14 +103,14 @@ fn restart_server(session: &mut Session) -> Result<()> {
 
 /// The clients of the host pause meanwhile. If they failed, the second rule would not apply.
 fn restart_gracefully(session: &mut Session, host: Host) -> Result<()> {
-    session.clients.set_suspended(host, true);
+    session.clients.suspend(|client| client.host == host);
     session.cluster.stop(&host.node())?;
     session.cluster.launch(&host.node())?;
     session.cluster.await_agent(host)?;
     for instance in session.services.instances() {
         instance.await_healthy(&session.cluster)?;
     }
-    session.clients.set_suspended(host, false);
+    session.clients.resume();
     Ok(())
 }
 
