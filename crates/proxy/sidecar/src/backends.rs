@@ -26,10 +26,10 @@ use tribune_mesh_model::stream::{Instances, UnreadableInstances};
 use tribune_outcomes::Failure;
 use tribune_state::acl::is_uuid;
 
-use crate::counters::SentCounters;
-use crate::monitor::Monitor;
-use crate::outside::{self, FilesError};
+use crate::tls::outside::{self, FilesError};
 use crate::tls::{Expected, Identity, TargetTls};
+use crate::traffic::counters::SentCounters;
+use crate::traffic::monitor::Monitor;
 
 /// Stands for the id of a prepared query in messages.
 pub(crate) const QUERY_WITHOUT_NAME: &str = "a prepared query";

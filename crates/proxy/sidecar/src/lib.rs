@@ -11,32 +11,13 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod access_log;
 mod backends;
-mod call_tally;
-pub mod caller;
-mod counters;
-mod headers;
 mod inspection;
-mod lifetime;
-mod listener;
-mod monitor;
-mod normalizer;
-mod outcome;
-mod outcome_reports;
-mod outside;
-mod port;
 mod probe;
-mod public_tls;
-mod routing;
-mod session;
+mod serving;
 pub mod stream;
-#[cfg(test)]
-mod test_ca;
-#[cfg(test)]
-mod tests;
 pub mod tls;
-pub mod traces;
+mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,17 +34,19 @@ use tribune_outcomes::{Cause, Failure};
 use tribune_request_log::TraceSettings;
 use tribune_sorted::SortedMap;
 
-use self::access_log::AccessLog;
 use self::backends::{Backends, Planned};
 use self::inspection::Upstreams;
-use self::listener::{Listener, VirtualHosts};
-use self::monitor::Monitor;
-use self::outcome_reports::OutcomeReports;
-pub use self::outcome_reports::Reporter;
-use self::port::Port;
 use self::probe::PortState;
-pub use self::public_tls::PublicTls;
+use self::serving::access_log::AccessLog;
+use self::serving::listener::{Listener, VirtualHosts};
+use self::serving::port::Port;
+pub use self::serving::traces;
 use self::tls::Identity;
+pub use self::tls::caller;
+pub use self::tls::public::PublicTls;
+use self::traffic::monitor::Monitor;
+use self::traffic::outcome_reports::OutcomeReports;
+pub use self::traffic::outcome_reports::Reporter;
 
 /// How often the proxy tries again to listen on ports that it could not open, and checks whether a
 /// report to its agent is due.

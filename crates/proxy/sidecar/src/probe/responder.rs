@@ -24,7 +24,7 @@ use tribune_mesh_model::inspection::{ProbeStep, Stage, StepResult};
 use super::dial::Dial;
 use super::{PROBE_TIME_MAX, PROTOCOL, SERVER_NAME_END, instance_addresses, worst_of};
 use crate::backends::{Planned, UNREADABLE_TEXT};
-use crate::listener::VirtualHost;
+use crate::serving::listener::VirtualHost;
 
 /// The time for connecting to the application. The source's proxy waits longer than this.
 const APPLICATION_TIME_MAX: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use crate::tests::paths::files_below;
 use crate::tests::reference::read;
 use crate::workspace;
 
-const SIDECAR_FILE: &str = "crates/proxy/sidecar/src/monitor.rs";
+const SIDECAR_FILE: &str = "crates/proxy/sidecar/src/traffic/monitor.rs";
 const PROCESS_FILE: &str = "crates/agent/telemetry/src/prometheus.rs";
 
 /// A file that contains one of these strings may define metrics.

@@ -20,7 +20,7 @@ use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_pki::{CheckVerifier, OwnCertificate};
 use tribune_state::Secret;
 
-use crate::lifetime::{self, Handshake};
+use crate::tls::lifetime::{self, Handshake};
 use crate::tls::{
     Expected, Identity, certified_from_pem, client_config, identity_of, set_own_certificate,
 };
@@ -253,7 +253,7 @@ mod tests {
     use tribune_mesh_model::stream::Certificate;
 
     use super::*;
-    use crate::test_ca::chain_of;
+    use crate::tls::test_ca::chain_of;
 
     struct Ca(CertifiedIssuer<'static, KeyPair>);
 

@@ -25,7 +25,7 @@ use tribune_request_log::{
     traces_of_environment,
 };
 
-use crate::session::Connection;
+use crate::serving::session::Connection;
 
 /// Handles the requests of one connection like `inner`, and begins a span for each of them.
 pub(crate) struct TracedSession {

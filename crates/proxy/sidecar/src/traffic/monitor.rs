@@ -21,9 +21,9 @@ use tribune_state::acl::is_uuid;
 use tribune_state::mesh_traffic::{CallReport, ReceivedCalls, SentCalls};
 
 use crate::backends::{Planned, QUERY_WITHOUT_NAME};
-use crate::call_tally::Unreported;
-use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 use crate::tls::{Expected, Identity};
+use crate::traffic::call_tally::Unreported;
+use crate::traffic::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.

@@ -71,9 +71,9 @@ mod tests {
     use tribune_state::Secret;
 
     use super::*;
-    use crate::listener::{Listener, VirtualHosts};
-    use crate::monitor::Monitor;
+    use crate::serving::listener::{Listener, VirtualHosts};
     use crate::tls::Identity;
+    use crate::traffic::monitor::Monitor;
 
     #[tokio::test]
     async fn only_an_ingress_listener_shows_the_files_and_only_for_their_names() {

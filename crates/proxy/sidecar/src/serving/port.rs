@@ -10,8 +10,8 @@ use tribune_mesh_model::plan::{self, Plan};
 use tribune_mesh_model::stream::NOTE_CANNOT_LISTEN;
 use tribune_reporting::{Failure, PortTest, cause_of_io};
 
-use crate::listener::{Listener, VirtualHosts};
 use crate::probe::{PORT_PURPOSE, PortState};
+use crate::serving::listener::{Listener, VirtualHosts};
 
 pub(crate) struct Port {
     pub address: String,

@@ -20,7 +20,7 @@ use tribune_mesh_rules::http_matching::{Request, RequestMatch};
 use tribune_state::filter::FilterError;
 
 use crate::backends::Planned;
-use crate::headers::{HeaderChanges, Sender};
+use crate::serving::headers::{HeaderChanges, Sender};
 
 pub(crate) struct Route {
     /// The pattern that the `Host` header must match, or an empty string for any host.

@@ -7,6 +7,13 @@
 //! Invariant: each handshake verifies the peer's certificate chain, validity period and trust
 //! domain. No TLS session is resumed.
 
+pub mod caller;
+pub(crate) mod lifetime;
+pub(crate) mod outside;
+pub(crate) mod public;
+#[cfg(test)]
+pub(crate) mod test_ca;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +37,7 @@ use tribune_mesh_model::stream::Certificate;
 use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 use tribune_state::Secret;
 
-use crate::lifetime::{Handshake, PeerTrust};
+use crate::tls::lifetime::{Handshake, PeerTrust};
 
 /// An empty list of root certificates in PEM form.
 const NO_ROOTS: &str = "";
@@ -420,7 +427,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_sidecar_lets_no_caller_resume_a_session() {
-        let certificate = crate::test_ca::TestCa::new().sign("db", 4_000_000_000);
+        let certificate = crate::tls::test_ca::TestCa::new().sign("db", 4_000_000_000);
         let identity = Identity::renew(None, &certificate).unwrap().unwrap();
         let service = watch::Sender::new("db".into());
         let expected = Expected {

@@ -17,7 +17,7 @@ use hyper::header::HeaderName;
 use tribune_balancer::proxy::{Failure, Fault, FaultKind, PATIENCE_MIN};
 use tribune_state::mesh_traffic::FailureCause;
 
-use crate::counters::{Counters, SentCounters};
+use crate::traffic::counters::{Counters, SentCounters};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -159,7 +159,7 @@ pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::counters::{Incoming, Outgoing, PERIOD_S};
+    use crate::traffic::counters::{Incoming, Outgoing, PERIOD_S};
 
     /// The unanswered calls that a caller's proxy reports after these events.
     fn unanswered(events: impl Fn(&CallOutcome, &Counters)) -> u64 {

@@ -158,8 +158,8 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::test_ca::{TestCa, chain_of};
     use crate::tls::Identity;
+    use crate::tls::test_ca::{TestCa, chain_of};
 
     const HOUR: Duration = Duration::from_secs(3600);
     /// The time of the handshakes: a day in the year 2096.

@@ -17,12 +17,12 @@ use tribune_outcomes::{Cause, Failure, TokenUse};
 use tribune_sorted::SortedMap;
 
 use crate::backends::{Backends, UNREADABLE_TEXT};
-use crate::listener::{Listener, VirtualHosts};
-use crate::monitor::Monitor;
 use crate::probe::responder::Responder;
-use crate::session::{Connection, Peer};
-use crate::test_ca::TestCa;
+use crate::serving::listener::{Listener, VirtualHosts};
+use crate::serving::session::{Connection, Peer};
+use crate::tls::test_ca::TestCa;
 use crate::tls::{Identity, is_missing_certificate};
+use crate::traffic::monitor::Monitor;
 
 fn outside_plan() -> Plan {
     let source = Source {

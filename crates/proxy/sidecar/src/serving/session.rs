@@ -31,15 +31,15 @@ use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision as Intention};
 use tribune_outcomes::Cause;
 
-use crate::access_log::Access;
 use crate::backends::{Planned, UNREADABLE_TEXT};
-use crate::counters::Counters;
-use crate::headers::{HeaderChanges, Sender};
-use crate::listener::{Listener, VirtualHost, VirtualHosts};
-use crate::monitor::{Monitor, role_name};
-use crate::normalizer::remove_identity;
-use crate::outcome::{CallOutcome, has_grpc_error};
-use crate::routing::{SelectedTarget, check_slashes, choose, find_route, with_request};
+use crate::serving::access_log::Access;
+use crate::serving::headers::{HeaderChanges, Sender};
+use crate::serving::listener::{Listener, VirtualHost, VirtualHosts};
+use crate::serving::normalizer::remove_identity;
+use crate::serving::routing::{SelectedTarget, check_slashes, choose, find_route, with_request};
+use crate::traffic::counters::Counters;
+use crate::traffic::monitor::{Monitor, role_name};
+use crate::traffic::outcome::{CallOutcome, has_grpc_error};
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tribune_mesh_model::inspection::RecentCalls;
 use tribune_state::mesh_traffic::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
 
-use crate::call_tally::CallTally;
+use crate::traffic::call_tally::CallTally;
 
 /// How often the proxy reports new call counts to its agent, in seconds. It is also the period
 /// within which the proxy does not log the same warning twice.

@@ -25,17 +25,18 @@ use tribune_mesh_rules::intention::Policy;
 use tribune_sorted::SortedMap;
 use tribune_state::mesh_traffic::FailureCause;
 
-use crate::access_log::AccessLog;
 use crate::backends::Planned;
-use crate::lifetime;
-use crate::monitor::{Monitor, role_name};
-use crate::normalizer::Normalizer;
 use crate::probe::responder::{self, Responder};
-use crate::public_tls::PublicTls;
-use crate::routing::Route;
-use crate::session::{Connection, Peer};
-use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up, is_missing_certificate};
-use crate::traces::{TracedSession, is_traced};
+use crate::serving::access_log::AccessLog;
+use crate::serving::normalizer::Normalizer;
+use crate::serving::routing::Route;
+use crate::serving::session::{Connection, Peer};
+use crate::serving::traces::{TracedSession, is_traced};
+use crate::tls::public::PublicTls;
+use crate::tls::{
+    APPLICATION_PROBE, Identity, identity_of, is_hang_up, is_missing_certificate, lifetime,
+};
+use crate::traffic::monitor::{Monitor, role_name};
 
 /// How long the result of a test connection to the application is cached. Any client can ask for
 /// such a test, so without the cache a client could flood the application with connections.

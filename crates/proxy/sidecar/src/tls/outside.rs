@@ -20,8 +20,8 @@ use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
 use tribune_mesh_model::plan::Target;
 use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 
-use crate::lifetime::Handshake;
 use crate::tls::TargetTls;
+use crate::tls::lifetime::Handshake;
 
 /// Why the CA, certificate or key file for a service behind a terminating gateway cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -137,8 +137,8 @@ mod tests {
     use tribune_mesh_model::stream::Certificate;
 
     use super::*;
-    use crate::test_ca::{TestCa, chain_of};
     use crate::tls::Identity;
+    use crate::tls::test_ca::{TestCa, chain_of};
 
     const FUTURE_S: u64 = 4_000_000_000;
     const PAST_S: u64 = 1_000_000_000;
