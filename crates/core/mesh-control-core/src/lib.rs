@@ -10,11 +10,9 @@
 
 mod budget;
 mod calendar;
-mod connection_index;
 pub mod endpoints;
 mod failover;
 mod planner;
-mod record;
 mod renewal;
 mod roster;
 pub mod service_health;
@@ -30,11 +28,10 @@ mod updater_tests;
 pub use self::budget::{Budget, Holder, OverBudget, Reservation};
 pub use self::calendar::Calendar;
 pub use self::planner::AgentFacts;
-pub use self::record::ProxyRecord;
 pub use self::renewal::Renewal;
 pub use self::roster::{
-    Admission, ConnectingProxy, ConnectionId, DESCRIBED_ID_START, ProxyFailure, Refusal, Roster,
-    RosterChange,
+    Admission, ConnectingProxy, ConnectionId, DESCRIBED_ID_START, ProxyFailure, ProxyRecord,
+    Refusal, Roster, RosterChange,
 };
 pub use self::service_health::FailoverRank;
 pub use self::subscriptions::{

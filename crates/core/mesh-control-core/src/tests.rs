@@ -10,7 +10,7 @@ use tribune_state::Permissions;
 use tribune_state::acl::Denial;
 
 use super::*;
-use crate::connection_index::ConnectionIndex;
+use crate::roster::index::ConnectionIndex;
 
 const END_S: u64 = 5000;
 

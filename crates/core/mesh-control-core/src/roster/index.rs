@@ -6,7 +6,12 @@ use std::ops::Bound::Included;
 
 use tribune_sorted::{SortedMap, SortedSet};
 
-use crate::roster::ConnectionId;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionId(pub(super) u64);
+
+impl ConnectionId {
+    pub(super) const MIN: ConnectionId = ConnectionId(u64::MIN);
+}
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConnectionIndex {

@@ -4,23 +4,28 @@
 //! The agent sends each proxy numbered configurations, also called *plans*, and the proxy confirms
 //! each by its number. Times that end in `_s` are seconds on the monotonic clock, except for the
 //! expiry of a certificate. An ACL token appears only as its 32-byte digest.
-//!
-//! Invariant: only a proxy that is running already can connect without a registration or without a
-//! valid token. With a token that has lost its permission, it must have had a certificate for it.
+
+mod admission;
+mod connection;
+pub(crate) mod index;
+mod member;
+mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::outcomes::{Cause, Failure};
-use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState, UnreadableInstances};
+use tribune_mesh_model::outcomes::Failure;
+use tribune_mesh_model::stream::{ProxyState, UnreadableInstances};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_sorted::SortedMap;
-use tribune_state::Permissions;
-use tribune_state::acl::{Denial, Resource};
 
+pub use self::admission::{Admission, ConnectingProxy, Refusal};
+use self::connection::{Connection, SILENCE_S_MAX};
+pub use self::index::ConnectionId;
+use self::index::ConnectionIndex;
+use self::member::{ABSENCE_S_MAX, Member, RETURN_S_MAX};
+pub use self::record::ProxyRecord;
 use crate::calendar::Calendar;
-use crate::connection_index::{ConnectionIndex, IndexKeys};
-use crate::record::{ProxyRecord, UsedToken};
 use crate::{ReadError, UpdaterStatus};
 
 /// The first character of the id that the agent makes up for a proxy that is configured by its
@@ -31,23 +36,14 @@ pub const DESCRIBED_ID_START: char = '\0';
 /// The maximum number of proxies that an agent remembers, which is more than one machine runs.
 /// Beyond it, the proxies that have been disconnected longest are forgotten.
 const MEMBERS_MAX: usize = 8192;
-/// A proxy that has lost its stream is expected to reconnect within this time.
-const RETURN_S_MAX: u64 = 10;
 /// After the agent has restarted, the proxies that it served before are expected to reconnect
 /// within this time.
 const RETURN_AFTER_START_S_MAX: u64 = 60;
-/// A proxy that has not acknowledged a new configuration within this time is reported as outdated.
-const CONFIRMATION_S_MAX: u64 = 5;
-/// A proxy counts as hung once it has missed three heartbeats.
-const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
 /// How long the agent remembers that it refused a proxy's connection because of its token. A proxy
 /// that is still running tries again within this time, which renews the record.
 const REFUSAL_S_MAX: u64 = 60;
 /// The fault that a proxy reports is cut to this length, which is enough for a path and an error.
 const FAULT_CHARS_MAX: usize = 512;
-/// A proxy that stays disconnected this long is assumed to have exited, and the agent forgets it. A
-/// proxy that is still registered and has a valid certificate is remembered for longer.
-const ABSENCE_S_MAX: u64 = 600;
 
 #[derive(Debug, Default)]
 pub struct Roster {
@@ -81,85 +77,6 @@ pub struct ProxyFailure {
     pub failure: Failure,
 }
 
-/// One proxy that the agent knows.
-#[derive(Debug)]
-struct Member {
-    /// What the agent saves on disk about this proxy: its registration and the digests of the ACL
-    /// tokens that it has used. With these, the agent can recognize the proxy after a restart, even
-    /// if the proxy has been deregistered or its token revoked.
-    record: ProxyRecord,
-    connections: SortedMap<ConnectionId, Connection>,
-    /// When this proxy last disconnected from the agent. If it has not done so since the agent
-    /// started, this is when the agent loaded or created its record.
-    disconnected_at_s: u64,
-    /// Until this time, a disconnected proxy is expected to reconnect, so the agent reserves its
-    /// port and does not forget it.
-    expected_until_s: u64,
-    /// True if the proxy may have lacked the latest configuration when it disconnected. The agent
-    /// then shows the proxy as outdated at once, without the usual grace period for reconnecting.
-    was_outdated: bool,
-    /// For each ACL token's digest, when the proxy's last connection with that token ended. The
-    /// agent uses this to decide when to forget the token. Until then, a running proxy may
-    /// reconnect with the token even if it is revoked, so that the proxy still learns of changed
-    /// intentions.
-    token_disconnected_at_s: SortedMap<[u8; 32], u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ConnectionId(u64);
-
-impl ConnectionId {
-    pub(crate) const MIN: ConnectionId = ConnectionId(u64::MIN);
-}
-
-#[derive(Debug)]
-struct Connection {
-    /// The digest of the ACL token with which this connection was opened.
-    token: [u8; 32],
-    /// False if the proxy runs a version of Tribune that does not acknowledge the configurations
-    /// that it receives.
-    confirms_plans: bool,
-    status: UpdaterStatus,
-    /// When the agent sent the oldest configuration that the proxy has not acknowledged yet.
-    unconfirmed_since_s: Option<u64>,
-    /// The error that the proxy reported with its last acknowledgment, if it could not apply part
-    /// of its configuration.
-    apply_error: Option<String>,
-    /// The fault that the proxy has last reported about itself. Unlike `apply_error`, it has a
-    /// cause, but older proxies do not send it.
-    reported_fault: Option<Failure>,
-    /// The time of the proxy's last heartbeat. Some proxies send no heartbeats: Envoy, older
-    /// versions of Tribune's proxy, and sidecars that run inside the agent's own process.
-    alive_at_s: Option<u64>,
-    /// The version of the last configuration that the proxy has acknowledged. Its heartbeats carry
-    /// this version until it has applied the next configuration.
-    confirmed_version: Option<u64>,
-}
-
-/// A proxy that is connecting to the agent in order to receive its configuration.
-#[derive(Debug)]
-pub struct ConnectingProxy {
-    pub id: String,
-    /// The proxy's service registration, or `None` if no service with the proxy's `id` is
-    /// registered on this agent.
-    pub registration: Option<Registration>,
-    pub permissions: Result<Permissions, Denial>,
-    pub token: [u8; 32],
-    /// True if the proxy is already running and is only reconnecting. False if it has just started.
-    pub is_running: bool,
-    /// True if the proxy acknowledges the configurations that it receives.
-    pub confirms_plans: bool,
-}
-
-/// The result of accepting a proxy's connection.
-#[derive(Debug)]
-pub struct Admission {
-    pub connection: ConnectionId,
-    pub registration: Registration,
-    /// The initial status for the `ProxyUpdater` that will send this proxy its configuration.
-    pub status: UpdaterStatus,
-}
-
 /// What changed in the agent's list of proxies when `Roster::update` recorded a proxy's new status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
@@ -172,14 +89,6 @@ pub enum RosterChange {
     /// certificate or its token was revoked. The change may affect what the agent saves on disk
     /// about its proxies, which ports they occupy, or which problems are reported for them.
     Facts,
-}
-
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub enum Refusal {
-    #[error("{}", tribune_api::messages::unknown_local_service(.0))]
-    Unknown(String),
-    #[error("{0}")]
-    Denied(Denial),
 }
 
 impl Roster {
@@ -224,85 +133,48 @@ impl Roster {
         now_s: u64,
         random: u64,
     ) -> Result<Admission, Refusal> {
-        let ConnectingProxy {
-            id,
-            registration,
-            permissions,
-            token,
-            is_running,
-            confirms_plans,
-        } = applicant;
-        if let Some(member) = self.members.get_mut(&id) {
+        let id = &applicant.id;
+        if let Some(member) = self.members.get_mut(id) {
             member.forget_expired_tokens(now_s, self.calendar);
         }
 
         // A running proxy may reconnect even if it has been deregistered or its token has been
         // revoked. Otherwise it would go on accepting calls without learning of changed intentions.
         // So use its saved registration and tokens, unless its process has just started.
-        let remembered = if is_running {
-            self.members.get(&id).map(|member| &member.record)
+        let remembered = if applicant.is_running {
+            self.members.get(id).map(|member| &member.record)
         } else {
             None
         };
-        let is_deregistered = registration.is_none();
-        let registration = registration
-            .or_else(|| remembered.map(|record| record.registration.clone()))
-            .ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        // A running proxy may reconnect even if its ACL token has lost `service:write`, because it
-        // still needs new intentions for the callers that it serves. To keep anyone else from
-        // posing as the proxy, allow that only if the proxy once obtained a certificate for the
-        // same service with that token.
-        let earlier_use = remembered
-            .filter(|record| record.registration.service == registration.service)
-            .and_then(|record| record.find(&token));
-        let has_used_token_before = earlier_use.is_some();
-        let UsedToken {
-            certificate_end_s,
-            services,
-            ..
-        } = earlier_use.cloned().unwrap_or_default();
-
-        let permitted = permissions.and_then(|permissions| {
-            permissions.require(Resource::Service.write(&registration.service))
-        });
-        let revocation = match permitted {
-            Ok(()) => None,
-            Err(denial) if has_used_token_before => Some(ReadError::denied(&denial).cause),
+        let saved_registration = remembered.map(|record| &record.registration);
+        let Some(registration) = applicant
+            .registration
+            .as_ref()
+            .or(saved_registration)
+            .cloned()
+        else {
+            return Err(Refusal::Unknown(applicant.id));
+        };
+        let mut status = match applicant.initial_status(&registration.service, remembered) {
+            Ok(status) => status,
             Err(denial) => {
                 let refusal = RefusedToken {
                     at_s: now_s,
                     service: registration.service,
                     error: ReadError::denied(&denial),
                 };
-                self.note_refusal(id, refusal);
+                self.note_refusal(applicant.id, refusal);
                 return Err(Refusal::Denied(denial));
             }
         };
-        self.refusals.remove(&id);
+        self.refusals.remove(id);
 
-        let status = UpdaterStatus {
-            // Each connection numbers the configurations that it sends from a random start, so that
-            // a version number also identifies the connection. Halving `random` leaves room to
-            // count up without overflowing.
-            version: random / 2,
-            is_deregistered,
-            is_revoked: revocation.is_some(),
-            revocation_cause: revocation.unwrap_or_default(),
-            certificate_end_s,
-            services,
-            ..UpdaterStatus::default()
-        };
-        let connection = Connection {
-            token,
-            confirms_plans,
-            status: status.clone(),
-            unconfirmed_since_s: None,
-            apply_error: None,
-            reported_fault: None,
-            alive_at_s: None,
-            confirmed_version: None,
-        };
-        let connection_id = self.add_connection(&id, &registration, connection, now_s);
+        // Each connection numbers the configurations that it sends from a random start, so that a
+        // version number also identifies the connection. Halving `random` leaves room to count up
+        // without overflowing.
+        status.version = random / 2;
+        let connection = Connection::new(applicant.token, applicant.confirms_plans, status.clone());
+        let connection_id = self.add_connection(id, &registration, connection, now_s);
         Ok(Admission {
             connection: connection_id,
             registration,
@@ -646,202 +518,6 @@ impl Roster {
                 .members
                 .values()
                 .all(|member| member.expected_until_s <= now_s)
-    }
-}
-
-impl Member {
-    fn new(record: ProxyRecord, now_s: u64, expected_until_s: u64) -> Member {
-        Member {
-            token_disconnected_at_s: record
-                .tokens
-                .iter()
-                .map(|token| (token.digest, now_s))
-                .collect(),
-            record,
-            connections: SortedMap::new(),
-            disconnected_at_s: now_s,
-            expected_until_s,
-            was_outdated: false,
-        }
-    }
-
-    /// Forgets this proxy's old ACL tokens. A running proxy may reconnect with a remembered token
-    /// even if the token has been revoked, so that it still learns of changed intentions.
-    ///
-    /// A token is forgotten once the certificates obtained with it have expired, and the proxy has
-    /// not been connected with it for [`ABSENCE_S_MAX`].
-    fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
-        self.record.tokens.retain(|token| {
-            let is_connected = self
-                .connections
-                .values()
-                .any(|connection| connection.token == token.digest);
-            let disconnected_at_s = self.token_disconnected_at_s.get(&token.digest);
-            let may_return = disconnected_at_s
-                .is_some_and(|disconnected_at_s| now_s < disconnected_at_s + ABSENCE_S_MAX);
-            calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
-        });
-        self.token_disconnected_at_s
-            .retain(|digest, _| self.record.find(digest).is_some());
-    }
-
-    fn is_authorized(&self, now_s: u64) -> bool {
-        !self.connections.is_empty()
-            && self
-                .connections
-                .values()
-                .all(|connection| !connection.status.is_revoked && !connection.is_hung(now_s))
-    }
-
-    /// True if the proxy is connected, or is expected to reconnect soon.
-    fn is_expected(&self, now_s: u64) -> bool {
-        !self.connections.is_empty() || now_s < self.expected_until_s
-    }
-
-    /// Says since when the proxy has been disconnected, unless it is connected or may be
-    /// restarting.
-    fn absence(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        // Give a disconnected proxy `RETURN_S_MAX` seconds to reconnect before reporting it as
-        // outdated, unless it already lacked the latest configuration when it disconnected.
-        let is_grace_over = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
-        if !self.connections.is_empty() || !is_grace_over {
-            return None;
-        }
-        let since = calendar.timestamp(self.disconnected_at_s);
-        Some(format!("has not been connected to its agent since {since}"))
-    }
-
-    fn failure(&self, now_s: u64, calendar: Calendar) -> Option<Failure> {
-        if let Some(absence) = self.absence(now_s, calendar) {
-            let text = format!("the proxy {absence}");
-            return Some(Failure::new(Cause::ConnectionLost, &text));
-        }
-        // During a graceful restart, the new process waits for the ports of the old one. So a proxy
-        // works as long as one of its processes does. If none does, the oldest has the reason.
-        let connections = self.connections.values();
-        let failures: Option<Vec<Failure>> = connections
-            .map(|connection| connection.failure(now_s, calendar))
-            .collect();
-        failures?.into_iter().next()
-    }
-
-    fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        if let Some(absence) = self.absence(now_s, calendar) {
-            let reason = format!("it {absence}");
-            return ProxyState {
-                outdated: Some(reason),
-                ..ProxyState::default()
-            };
-        }
-        ProxyState {
-            outdated: self
-                .connections
-                .values()
-                .find_map(|connection| connection.outdated_reason(now_s, calendar)),
-            is_revoked: self
-                .connections
-                .values()
-                .any(|connection| connection.status.is_revoked),
-            forbidden: self
-                .connections
-                .values()
-                .flat_map(|connection| connection.status.forbidden.clone())
-                .collect(),
-        }
-    }
-}
-
-impl Connection {
-    fn index_keys(&self, id: ConnectionId) -> IndexKeys {
-        IndexKeys {
-            id,
-            sent_version: self.status.version,
-            confirmed_version: self.confirmed_version,
-            due_s: self.due_s(),
-        }
-    }
-
-    /// Returns the deadline for the proxy's acknowledgment, if one is outstanding.
-    fn due_s(&self) -> Option<u64> {
-        self.unconfirmed_since_s
-            .map(|since_s| since_s + CONFIRMATION_S_MAX)
-    }
-
-    fn is_confirmation_overdue(&self, now_s: u64) -> bool {
-        self.due_s().is_some_and(|due_s| due_s <= now_s)
-    }
-
-    fn is_hung(&self, now_s: u64) -> bool {
-        self.silent_since_s(now_s).is_some()
-    }
-
-    /// Returns the time of the last heartbeat, if that is so long ago that the proxy counts as
-    /// hung.
-    fn silent_since_s(&self, now_s: u64) -> Option<u64> {
-        self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
-    }
-
-    /// Returns the most urgent reason why the proxy does not work. What makes calls fail now comes
-    /// before what only keeps the proxy from being updated.
-    fn failure(&self, now_s: u64, calendar: Calendar) -> Option<Failure> {
-        if let Some(since_s) = self.silent_since_s(now_s) {
-            let since = calendar.timestamp(since_s);
-            let text = format!("the proxy has given no sign of life since {since}");
-            return Some(Failure::new(Cause::ProcessHangs, &text));
-        }
-        if self.reported_fault.is_some() {
-            return self.reported_fault.clone();
-        }
-        if let Some(error) = &self.apply_error {
-            return Some(Failure::new(Cause::Unknown, error));
-        }
-        if let Some(failure) = self.status.failure() {
-            return Some(failure);
-        }
-        if !self.is_confirmation_overdue(now_s) {
-            return None;
-        }
-        let since = calendar.timestamp(self.unconfirmed_since_s?);
-        let text = format!("the proxy has not accepted its configuration of {since}");
-        Some(Failure::new(Cause::Unknown, &text))
-    }
-
-    /// Returns a sentence for the operator that explains why the proxy might be running an outdated
-    /// configuration. If several of these reasons apply, only the first is given. The first two may
-    /// make calls fail, so the others must not hide them.
-    ///
-    /// 1. The proxy has stopped sending heartbeats.
-    /// 2. The proxy could not apply part of the configuration.
-    /// 3. The agent cannot compute the configuration.
-    /// 4. The proxy has not acknowledged the configuration in time.
-    fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        if let Some(since_s) = self.silent_since_s(now_s) {
-            let since = calendar.timestamp(since_s);
-            return Some(format!(
-                "{NOTE_HANGS}, and has given no sign of life since {since}"
-            ));
-        }
-        if let Some(fault) = &self.apply_error {
-            return Some(format!("it cannot use a part of the current one: {fault}"));
-        }
-        if let Some(Failure { error, .. }) = &self.status.problem {
-            let whose = if self.status.is_revoked {
-                " with its own token"
-            } else {
-                ""
-            };
-            return Some(format!(
-                "its agent cannot read the current one{whose}: {error}"
-            ));
-        }
-        if !self.is_confirmation_overdue(now_s) {
-            return None;
-        }
-        let since_s = self.unconfirmed_since_s?;
-        Some(format!(
-            "it has not accepted the one of {}",
-            calendar.timestamp(since_s)
-        ))
     }
 }
 
