@@ -21,9 +21,9 @@ use tribune_state::acl::is_uuid;
 use tribune_state::mesh_traffic::{CallReport, ReceivedCalls, SentCalls};
 
 use crate::backends::{Planned, QUERY_WITHOUT_NAME};
-use crate::call_tally::Unreported;
-use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 use crate::tls::{Expected, Identity};
+use crate::traffic::call_tally::Unreported;
+use crate::traffic::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
@@ -255,6 +255,7 @@ impl Monitor {
                 end: CallEnd::Source,
                 source: callee.source.clone(),
                 destination: callee.destination()?,
+                datacenter: callee.datacenter.clone(),
                 counts,
                 last_failure,
             })
@@ -268,6 +269,7 @@ impl Monitor {
                 end: CallEnd::Destination,
                 source: pair.source.clone(),
                 destination: pair.destination.clone(),
+                datacenter: String::new(),
                 counts,
                 last_failure,
             })
@@ -541,11 +543,12 @@ mod tests {
         };
         let sent = monitor.sent_counters("web", expected, &query);
         let kind = tribune_balancer::proxy::FaultKind::NoInstance;
-        sent.outcomes
-            .fail_late(kind, &format!("no instance of {id}"));
+        let fault = tribune_balancer::proxy::Fault::new(kind, format!("no instance of {id}"));
+        sent.outcomes.tally.count_failed(fault);
         monitor.sample();
 
         let calls = monitor.due_outcomes(false).remove(0);
+        assert_eq!(calls.datacenter, "dc1");
         assert_eq!(
             calls.last_failure.unwrap().error,
             "calling db in dc1: no instance of a prepared query"
