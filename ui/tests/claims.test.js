@@ -143,7 +143,7 @@ test('checks that have not run yet are not failures in the search, the lists or 
   await assertState(row, 'not run yet');
   assert.equal(await row.locator('.critical').count(), 0);
 
-  await page.navigate('dc1/now');
+  await page.navigate('dc1');
   const tile = page.locator('.tiles li', { hasText: 'Services' });
   await tile.getByText('0 failing').waitFor();
   const search = page.getByRole('combobox', { name: 'Search services' });

@@ -772,18 +772,3 @@ async fn the_last_contact_in_a_body_is_in_nanoseconds() {
         assert_eq!(answer["LastContact"], expected_ns, "{request}");
     }
 }
-
-#[tokio::test]
-async fn the_history_marks_the_versions_that_an_undo_wrote() {
-    let api = api("");
-    for (request, body) in [
-        ("PUT /v1/kv/a", "1"),
-        ("PUT /v1/kv/a?reason=undo%20to%20index%20cards", "2"),
-        ("PUT /v1/kv-undo/a", ""),
-    ] {
-        assert_eq!(ask(&api, request, body).await.0, 200, "{request}");
-    }
-    let versions = json(&api, "/v1/kv/a?history").await;
-    let is_undo = [0, 1, 2].map(|row| versions[row]["IsUndo"] == true);
-    assert_eq!(is_undo, [true, false, false], "{versions}");
-}

@@ -17,6 +17,7 @@ use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
 use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
 use tribune_balancer::matcher::url::Url;
+use tribune_balancer::proxy::is_failure_status;
 use tribune_cli_base::Failure;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_outcomes::probe::{ProbeStep, Stage};
@@ -286,11 +287,7 @@ impl Response {
             explanation.outcome == Outcome::Respond && explanation.status == Some(status.as_u16());
         let is_refused = status.as_u16() >= 400 && !is_fixed_response;
         // An application may refuse a path or the method `HEAD`, and still work.
-        let is_unsupported = matches!(
-            status,
-            StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED
-        );
-        let is_broken = status.is_server_error() && !is_unsupported;
+        let is_broken = is_failure_status(status);
         let (last_stage, is_failed) = match stage {
             Some(FrontDoorStage::Route) => (Stage::Route, is_refused),
             Some(FrontDoorStage::Middleware) => (Stage::Middleware, is_refused),

@@ -58,6 +58,8 @@ fn history_at_diff_and_undo_agree_through_a_client_agent() {
         &run(http, 0, &["kv history", "app/"]),
         &format!("undo to index {first}"),
     );
+    let versions = get(http, "/v1/kv/app/one?history");
+    assert_eq!(column(&versions, "IsUndo")[..2], [json!(true), Value::Null]);
 }
 
 #[test]
