@@ -145,7 +145,7 @@ test('checks that have not run yet are not failures in the search, the lists or 
 
   await page.navigate('dc1');
   const tile = page.locator('.tiles li', { hasText: 'Services' });
-  await tile.getByText('0 failing').waitFor();
+  await tile.getByText('0 with failing checks').waitFor();
   const search = page.getByRole('combobox', { name: 'Search services' });
   const found = page.locator('#found');
   // The first finds the service and its instances, and the second an instance and its check.
@@ -160,7 +160,7 @@ test('checks that have not run yet are not failures in the search, the lists or 
   }
 
   await at.put('agent/check/fail/service:new-2?note=broken');
-  await tile.getByText('1 failing').waitFor();
+  await tile.getByText('1 with failing checks').waitFor();
   await search.fill('new-2');
   await found.locator('.state.critical').first().waitFor();
 });

@@ -106,6 +106,12 @@ test('a route and its service show the requests that work, and why others fail',
   await page.sees('Failing on edge-1: requests through a load balancer.');
   await page.row('requests through a load balancer').getByText('failing').waitFor();
   await assertSound(page);
+  await page.navigate('dc1/services');
+  await page.row('shop').getByText('requests fail').waitFor();
+  await page.row('shop').getByText('The connection is refused.').waitFor();
+  await assertSound(page);
+  await page.navigate('dc1');
+  await page.sees('1 with failing requests');
   const chinese = await tab(t, '', { locale: 'zh-CN' });
   await chinese.locator('[data-id^="requests-failing"]').getByText('连接被拒绝').waitFor();
 });

@@ -25,7 +25,7 @@ const columns = (at) => [
   },
   { title: t('open'), class: 'number wide', cell: (row) => number(row.Open) },
   { title: t('requests'), class: 'number', cell: (row) => number(row.Requests) },
-  { title: t('errors'), class: 'number', cell: (row) => number(row.Errors) },
+  { title: t('gateway errors'), class: 'number', cell: (row) => number(row.Errors) },
   { title: 'p50', class: 'number wide', cell: (row) => milliseconds(row.P50) },
   { title: 'p99', class: 'number wide', cell: (row) => milliseconds(row.P99) },
 ];
@@ -54,6 +54,7 @@ export function BalancedInstances({ balancer: { Service, Filter, Instances }, pl
         id=${(/** @type {Balanced} */ row) => `${row.Node}/${row.ID}`}
         empty=${t('The load balancer knows no instance of this service.')}
       />
+      ${note(rows.length > 0 && t('The counts begin when the balancer first saw the instance. A gateway error is a missing response, or the status 502, 503 or 504.'))}
       ${note(rest > 0 && t('and {n} more', { n: rest }))}
     </section>
   `;

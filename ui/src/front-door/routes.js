@@ -3,8 +3,8 @@ import { html } from '../lib.js';
 import { totalOf } from '../outcomes/traffic.js';
 import { Copy, Head, needs, nodeAnchor, note, state } from '../parts/basics.js';
 import { Field, PAGE_ROWS, Table, howToAdd, offset, pager } from '../parts/table.js';
-import { lacks } from '../permissions.js';
-import { param, serviceLink } from '../route.js';
+import { lacks, may } from '../permissions.js';
+import { isAway, param, serviceLink } from '../route.js';
 import { rich, t, user } from '../text.js';
 import { balancerTabs } from './balancers.js';
 import {
@@ -124,6 +124,7 @@ export function RoutesPage() {
       <${Field} name="search" label=${t('Search')} />
     <//>
     ${balancerTabs('routes')} ${lacks('agent:read') && needs('agent:read')} ${missingDoors(loaded)}
+    ${note(!doors && !loaded.error && !isAway && may('agent:read') && t('Asking the front doors…'))}
     ${doors?.map(frontDoor)}
     ${pager(
       most((it) => it.RouteCount),

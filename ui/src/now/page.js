@@ -4,7 +4,8 @@ import { RunningPushes } from '../keys/applied.js';
 import { LatestChanges } from '../keys/versions.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, refusal } from '../parts/basics.js';
+import { failingServices } from '../outcomes/failing.js';
+import { Head, note, refusal } from '../parts/basics.js';
 import { pendingPath } from '../parts/pending.js';
 import { sum, useKeptFocus } from '../parts/table.js';
 import { may } from '../permissions.js';
@@ -45,7 +46,7 @@ export function NowPage() {
     ${
       hasServers &&
       html`
-        <${Tiles} />
+        <${Tiles} diagnosis=${diagnosis} />
         <${LatestChanges} key=${token.value} />
       `
     }
@@ -60,7 +61,8 @@ function headline({ data, error }) {
   return data.Status === 'well' ? t('All is well') : t('Not everything could be checked');
 }
 
-function Tiles() {
+/** @param {{diagnosis: Diagnosis}} props */
+function Tiles({ diagnosis }) {
   const isOperator = may('operator:read');
   const [services, nodes, servers, backup] = useLive(
     [
@@ -80,7 +82,7 @@ function Tiles() {
   );
   return html`
     <ul class="tiles">
-      ${services.data && tile(link('services'), t('Services'), services.data, pendingServices.data)}
+      ${services.data && tile(link('services'), t('Services'), services.data, pendingServices.data, failingServices(diagnosis).size)}
       ${nodes.data && tile(link('nodes'), t('Nodes'), nodes.data, pendingNodes.data)}
       ${
         servers.data &&
@@ -111,12 +113,13 @@ const failingOf = (page) => (page ? page.Counts.Warning + page.Counts.Critical :
 /** None if the token may read no row. The two pages may be of different ages.
  * @param {string} href @param {string} title @param {Page<unknown>} all
  * @param {Page<unknown> | undefined} pending */
-const tile = (href, title, all, pending) =>
+const tile = (href, title, all, pending, withFailingRequests = 0) =>
   sum(all.Counts) > 0 &&
   html`
     <li>
       <a href=${href}>${title}</a>
       <b>${number(sum(all.Counts))}</b>
-      ${t('{n} failing', { n: Math.max(0, failingOf(all) - (pending?.Total ?? 0)) })}
+      ${t('{n} with failing checks', { n: Math.max(0, failingOf(all) - (pending?.Total ?? 0)) })}
+      ${note(withFailingRequests > 0 && t('{n} with failing requests', { n: withFailingRequests }))}
     </li>
   `;

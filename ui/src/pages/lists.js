@@ -1,6 +1,8 @@
 // The lists of services and nodes. The server searches, sorts and cuts them into pages.
 import { html, useState } from '../lib.js';
 import { hasLeader, useLive } from '../live.js';
+import { explain } from '../now/reasons.js';
+import { failingServices } from '../outcomes/failing.js';
 import {
   Head,
   failure,
@@ -29,9 +31,9 @@ import { param, query, serviceLink, settings } from '../route.js';
 import { number, relative, rich, t, user } from '../text.js';
 
 /** @returns {Column<{Status: Health, Problem: Check | null}>} */
-export const healthColumn = (show = stateOf) => ({
+export const healthColumn = () => ({
   title: t('health'),
-  cell: show,
+  cell: stateOf,
   text: (row) => row.Status,
 });
 
@@ -176,6 +178,14 @@ function ListPage({ list, title, example, columns, fold, adding, hidden }) {
 }
 
 export function ServicesPage() {
+  /** @type {Loaded<Diagnosis>[]} */
+  const [diagnosis] = useLive(['status/problems'], false);
+  const failing = failingServices(diagnosis.data);
+  /** A check that has failed says more than its effect on requests.
+   * @param {Service & CheckCoverage} row */
+  const requestProblem = (row) =>
+    row.Status === 'passing' || row.IsPending ? failing.get(row.Name.toLowerCase()) : undefined;
+  const checkProblemColumn = problemColumn();
   /** @type {Column<Service>[]} */
   const columns = [
     {
@@ -185,10 +195,23 @@ export function ServicesPage() {
       `,
       text: (row) => row.Name,
     },
-    healthColumn(checkedState),
+    {
+      ...healthColumn(),
+      cell(row) {
+        const problem = requestProblem(row);
+        return problem ? state(problem.Severity, t('requests fail')) : checkedState(row);
+      },
+    },
     passingColumn(),
     tagsColumn(),
-    problemColumn(),
+    {
+      ...checkProblemColumn,
+      cell(row) {
+        const problem = requestProblem(row);
+        if (!problem) return checkProblemColumn.cell(row);
+        return explain(problem)?.why ?? user(problem.Cause);
+      },
+    },
     sidecarsColumn(),
   ];
   return html`

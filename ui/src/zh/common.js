@@ -91,6 +91,11 @@ export default {
   'open': '进行中',
   'requests': '请求',
   'errors': '错误',
+  'gateway errors': '网关错误',
+  'The counts begin when the balancer first saw the instance. A gateway error is a missing response, or the status 502, 503 or 504.':
+    '计数从负载均衡器首次发现该实例时开始。网关错误指没有响应，或状态码为 502、503 或 504。',
+  'requests fail': '请求失败',
+  'Asking the front doors…': '正在询问各入口…',
   'Refresh': '刷新',
   'On another node': '查看其他节点',
   '{n} of {total} get requests': '{total} 个中有 {n} 个接收请求',
