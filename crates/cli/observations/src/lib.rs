@@ -3,9 +3,11 @@
 
 #![forbid(unsafe_code)]
 
+mod outage;
 mod probe;
 mod requests;
 
+pub use self::outage::stale_without_leader;
 pub use self::probe::{describe_failed_step, format_probe};
 pub use self::requests::{RecentRequests, format_requests};
 

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, shell_word, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_cli_observations::{EXIT_FAILING, format_probe};
+use tribune_cli_observations::{EXIT_FAILING, format_probe, stale_without_leader};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
 use tribune_client::api::messages::{
@@ -101,6 +101,7 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         ));
     };
     let as_json = wants_json(flags)?;
+    let flags = &stale_without_leader(console, flags)?;
     let client = console.client(flags)?;
     let wants_probe = flags.bool("try");
     let mut request = raw::read(&client, (ROUTE, name), &[]);

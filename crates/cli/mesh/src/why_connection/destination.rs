@@ -303,11 +303,25 @@ fn why_no_sidecar(catalog: &Catalog, target: &Target, proxies: &[CheckServiceNod
         Some(first) => catalog
             .rejection(proxies)
             .unwrap_or(format!("{name} has no healthy sidecar: {}", fault(first))),
+        None if has_no_instance(catalog, target) => {
+            let command = catalog.command("why service", &source.datacenter, &[&source.name]);
+            format!(
+                "{name} has no sidecar and no instance: it is not registered, or your token may \
+                 not read it. See `{command}`"
+            )
+        }
         None if source.filter.is_empty() => {
             catalog.no_sidecar(&name, &source.name, &source.datacenter)
         }
         None => format!("no sidecar of {name} matches {}", source.filter),
     }
+}
+
+/// True if the catalog is known to show no instance of the target's service.
+fn has_no_instance(catalog: &Catalog, target: &Target) -> bool {
+    let no_filter = "";
+    let instances = read_rows(catalog, "/v1/health/service/", target, no_filter);
+    instances.is_ok_and(|instances| instances.is_empty())
 }
 
 /// True if proxies in this datacenter report that their calls to the target fail.

@@ -20,7 +20,7 @@ mod step;
 use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_cli_observations::EXIT_FAILING;
+use tribune_cli_observations::{EXIT_FAILING, stale_without_leader};
 use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::proxy_plan::CallPath;
 
@@ -74,6 +74,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         destination,
     };
     let as_json = wants_json(flags)?;
+    let flags = &stale_without_leader(console, flags)?;
     let catalog = Catalog::read(Agent::new(console, flags)?, flags.given("datacenter"))?;
 
     let (report, verdict) = diagnose(&catalog, call, flags.bool("try"))?;
@@ -134,10 +135,8 @@ fn diagnose(
         (Ok(_), None) => format!("{source} can call {destination}"),
     };
     if sends_probes && !proxies.can_probe() {
-        report.set_hint(format!(
-            "No probe was sent. {source} needs a running built-in proxy for that, and both the \
-             proxy and its agent need this version of Tribune."
-        ));
+        let why = proxies.why_no_probe(source);
+        report.set_hint(format!("No probe was sent, because {why}."));
     } else if sends_probes {
         report.set_probes(proxies.probes());
     } else if observed.are_failing() && proxies.can_probe() {

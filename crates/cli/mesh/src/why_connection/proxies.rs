@@ -103,6 +103,18 @@ impl SourceProxies {
         self.answer_count() > 0
     }
 
+    /// Explains why no proxy of `source` can send a probe.
+    pub fn why_no_probe(&self, source: &str) -> String {
+        let is_unsupported = |proxy: &AskedProxy| proxy.inspection.contact == Contact::Unsupported;
+        if self.asked.iter().any(is_unsupported) {
+            "only the built-in proxy sends probes, and both it and its agent need this version of \
+             Tribune"
+                .to_owned()
+        } else {
+            format!("no proxy of {source} is running and answers its agent")
+        }
+    }
+
     fn answer_count(&self) -> usize {
         let has_answered = |proxy: &&AskedProxy| proxy.inspection.contact == Contact::Answered;
         self.asked.iter().filter(has_answered).count()
@@ -316,6 +328,27 @@ mod tests {
             fault_of(with_empty_target(true)).unwrap(),
             "web-proxy on n1, port 9191: the proxy knows no healthy instance of db in east"
         );
+    }
+
+    #[test]
+    fn a_later_version_is_suggested_only_for_a_proxy_that_runs() {
+        let why_no_probe = |contact| {
+            let proxy = AskedProxy {
+                name: "web-proxy on n1".to_owned(),
+                is_sidecar: true,
+                inspection: Inspection {
+                    contact,
+                    ..Inspection::default()
+                },
+            };
+            let proxies = SourceProxies {
+                asked: vec![proxy],
+                running_count: 1,
+            };
+            proxies.why_no_probe("web")
+        };
+        assert!(why_no_probe(Contact::Unsupported).contains("this version"));
+        assert!(why_no_probe(Contact::NotConnected).starts_with("no proxy of web is running"));
     }
 
     #[test]

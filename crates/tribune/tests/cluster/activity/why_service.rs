@@ -160,3 +160,23 @@ fn a_taken_node_name_is_shown_as_the_cause_of_a_missing_instance() {
         "{text}"
     );
 }
+
+#[test]
+fn the_probe_works_while_the_cluster_has_no_leader() {
+    let data = temp_dir();
+    let servers = AgentCommand::cluster(&program_path(), data.path(), 2);
+    let mut agents: Vec<_> = servers
+        .iter()
+        .map(|server| server.spawn().unwrap())
+        .collect();
+    let http = agents[0].http;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    register_web(http, "", listener.local_addr().unwrap().port(), "passing");
+    await_why(http, "", "passing: in");
+
+    drop(agents.pop());
+    await_text(http, "", "/v1/status/leader", r#""""#);
+    let (code, text) = why(http, "", &["-try"]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("tcp:  ok  connected to"), "{text}");
+}

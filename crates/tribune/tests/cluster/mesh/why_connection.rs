@@ -32,6 +32,8 @@ fn a_probe_stops_at_the_stage_that_fails_and_sends_the_application_nothing() {
     register_web(at, "db");
     let _web = proxy(at, "", "-sidecar-for=web");
     await_probe(at, "db", "listener:passed instance:failed");
+    let text = cli(at, "why connection", "web db").unwrap_err();
+    assert!(text.contains("it is not registered"), "{text}");
 
     let port = free_port();
     register(at, "db", json!({ "LocalServicePort": port }));
