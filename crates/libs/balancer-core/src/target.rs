@@ -234,6 +234,13 @@ struct Statistics {
     reason: Mutex<String>,
 }
 
+impl Statistics {
+    #[inline]
+    fn note_response(&self, now: Duration) {
+        self.responded_at_ms.store(to_ms(now).max(1), Relaxed);
+    }
+}
+
 /// What the outcome of a request says about the health of its instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestResult {
@@ -367,8 +374,7 @@ impl Target {
     /// Records that the instance has begun a response, whatever its status.
     #[inline]
     pub fn note_response(&self, now: Duration) {
-        let now_ms = to_ms(now).max(1);
-        self.statistics.responded_at_ms.store(now_ms, Relaxed);
+        self.statistics.note_response(now);
     }
 
     #[inline]
@@ -490,6 +496,11 @@ pub struct TargetHistory(Arc<Statistics>);
 impl TargetHistory {
     pub fn address(&self) -> &str {
         &self.0.address
+    }
+
+    /// Like [`Target::note_response`].
+    pub fn note_response(&self, now: Duration) {
+        self.0.note_response(now);
     }
 
     /// Returns when the instance last began a response, or `None` if it never has.

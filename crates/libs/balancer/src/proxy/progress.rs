@@ -9,20 +9,15 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use hyper::{Response, Version};
+use hyper::{Response, StatusCode, Version};
 use tracing::Level;
 
 use super::body::is_grpc_unavailable;
+use super::patience::Departure;
 use super::refusal::Refusal;
 use super::services::now;
 use super::tally::{Fault, FaultKind, Tally, is_failure_status};
 use crate::target::{Target, TargetHistory};
-
-/// A client that gives up after waiting this long may have met a timeout. One that leaves sooner
-/// has merely cancelled its request, as clients with hedged requests do.
-pub const PATIENCE_MIN: Duration = Duration::from_millis(500);
-/// An instance that has responded this recently does not hang, however short a client's wait was.
-const SILENCE_MIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Progress {
     /// Identifies the request in the debug log. It is `None` while that log is off.
@@ -87,8 +82,7 @@ impl Progress {
     ) -> Option<Arc<Tally>> {
         let status = response.status();
         if is_failure_status(status) {
-            let kind = FaultKind::Status(status.as_u16());
-            self.end_as_failed(|| Fault::new(kind, format!("the response was {status}")));
+            self.end_as_failed(|| self.fault_of_status(status));
         } else if version == Version::HTTP_2 && is_grpc_unavailable(response.headers()) {
             self.end_as_failed(Fault::grpc_unavailable);
         }
@@ -127,18 +121,27 @@ impl Progress {
         let waited = since_sending.min(since_upload.unwrap_or(Duration::MAX));
         tracing::debug!(request = self.number, ?waited, "the client stopped waiting");
 
-        let hangs = match instance.responded_at() {
-            Some(responded_at) => now.saturating_sub(responded_at) > waited.max(SILENCE_MIN),
-            // A route that has never served a request may consist of long polls.
-            None => self.has_route_served(),
+        let departure = Departure {
+            at: now,
+            waited,
+            has_route_responded: self.has_route_served(),
         };
-        if hangs && waited >= PATIENCE_MIN {
-            let text = format!(
-                "the instance at {} has stopped responding: a client gave up after {waited:.1?}",
-                instance.address()
-            );
-            self.end_as_failed(|| Fault::new(FaultKind::TimedOut, text));
+        if let Some(fault) = departure.fault(&instance) {
+            self.end_as_failed(|| fault);
         }
+    }
+
+    fn fault_of_status(&self, status: StatusCode) -> Fault {
+        let text = match self.wait.take() {
+            Some(Wait { instance, .. }) => {
+                format!(
+                    "the instance at {} responded with {status}",
+                    instance.address()
+                )
+            }
+            None => format!("the response was {status}"),
+        };
+        Fault::new(FaultKind::Status(status.as_u16()), text)
     }
 
     fn has_route_served(&self) -> bool {
@@ -156,8 +159,6 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use hyper::StatusCode;
-
     use super::*;
     use crate::Instance;
 

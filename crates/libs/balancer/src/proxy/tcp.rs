@@ -17,8 +17,8 @@ use tokio::time::timeout;
 
 use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
+use super::patience::FirstResponse;
 use super::refusal::{Failure, Refusal};
-use super::router::acceptance::WatchedInstance;
 use super::router::handler::Destination;
 use super::router::metered::MeteredClient;
 use super::router::{Addresses, Exchange, Forward, TcpHandler};
@@ -26,12 +26,20 @@ use super::rules::Rules;
 use super::services::Service;
 use super::tally::{Fault, Tally};
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
+use super::watched_reads::WatchedReads;
 use super::{services, tunnel};
 use crate::selection::Request;
-use crate::target::{OpenRequest, RequestResult};
+use crate::target::{OpenRequest, RequestResult, TargetHistory};
 
 /// Limits how long the orderly shutdown of a denied client's connection may take.
 const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);
+
+struct ConnectedInstance {
+    stream: InstanceStream,
+    history: TargetHistory,
+    /// The instance counts as busy with this connection until this is dropped.
+    open: OpenRequest,
+}
 
 /// Asks the handler where a connection goes, connects to an instance there, and copies bytes
 /// between the client and the instance. Stops when the connection ends, or when the handler demands
@@ -63,8 +71,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         );
         let connected = connecting.await;
         count(tally.as_deref(), connected.as_ref().err());
-        // The instance counts as busy with this connection until `_open` is dropped.
-        let (instance, _open) = match connected {
+        let instance = match connected {
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
         };
@@ -72,7 +79,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         // connection does not keep the watch running after a reload has removed the service.
         drop(backend);
         drop(dialer);
-        carry(client, instance, exchange).await;
+        carry(client, instance, exchange, tally.as_deref()).await;
     };
     tokio::select! {
         biased;
@@ -89,9 +96,9 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     };
     let dialer = rules.dialer();
     let connected = connect(&rules, &service, &dialer, client_ip, None).await;
-    count(service.tally.as_deref(), connected.as_ref().err());
-    // The instance counts as busy with this connection until `_open` is dropped.
-    let Ok((instance, _open)) = connected else {
+    let tally = service.tally.clone();
+    count(tally.as_deref(), connected.as_ref().err());
+    let Ok(instance) = connected else {
         return;
     };
     // `rules` and `service` keep the catalog watch alive. Drop them, so that a long connection does
@@ -99,7 +106,7 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     drop(rules);
     drop(service);
     drop(dialer);
-    carry(client, instance, None).await;
+    carry(client, instance, None, tally.as_deref()).await;
 }
 
 /// Counts a connection that has reached an instance, or has ended with `refusal`.
@@ -114,23 +121,38 @@ fn count(tally: Option<&Tally>, refusal: Option<&Refusal>) {
 }
 
 /// Copies bytes between a client and its instance, until the connection ends.
-async fn carry(client: ClientStream, instance: InstanceStream, exchange: Option<&dyn Exchange>) {
+async fn carry(
+    client: ClientStream,
+    instance: ConnectedInstance,
+    exchange: Option<&dyn Exchange>,
+    tally: Option<&Tally>,
+) {
     if let Some(exchange) = exchange {
         exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
     }
     // The tunnel stops reading from a peer that has half-closed, so it needs a probe of each socket
     // to notice if that peer dies.
     let client_probe = socket_of(&client).probe();
-    let instance_probe = instance_probe(&instance);
-    let instance = WatchedInstance {
-        stream: instance,
-        exchange,
-    };
+    let instance_probe = instance_probe(&instance.stream);
+
+    let first_response = FirstResponse::new(instance.history, tally);
+    let mut is_first_read = true;
+    let instance_stream = WatchedReads::new(instance.stream, |result| {
+        if !std::mem::take(&mut is_first_read) {
+            return;
+        }
+        first_response.note_instance_read(result);
+        // An instance can reject a connection after the TLS handshake, which only this read shows.
+        if let Some(exchange) = exchange {
+            exchange.note_acceptance(result.is_ok());
+        }
+    });
     let client = MeteredClient {
-        stream: client,
+        stream: WatchedReads::new(client, |result| first_response.note_client_read(result)),
         exchange,
     };
-    tunnel::carry((client, client_probe), (instance, instance_probe)).await;
+    tunnel::carry((client, client_probe), (instance_stream, instance_probe)).await;
+    drop(instance.open);
 }
 
 /// Closes a connection that the handler has rejected. The close is orderly and not a reset, so that
@@ -156,7 +178,7 @@ async fn connect(
     dialer: &Dialer,
     client: IpAddr,
     exchange: Option<&dyn Exchange>,
-) -> Result<(InstanceStream, OpenRequest), Refusal> {
+) -> Result<ConnectedInstance, Refusal> {
     let settings = &rules.settings;
     // A TCP connection has no headers, so the client's address is hashed.
     let key = settings.hash_on.hash(client, |_header| None);
@@ -194,7 +216,11 @@ async fn connect(
                     instance = target.instance.id,
                     "connected a client to an instance"
                 );
-                return Ok((instance, open));
+                return Ok(ConnectedInstance {
+                    stream: instance,
+                    history: target.history(),
+                    open,
+                });
             }
             Err(error) => {
                 let instance = &*target.instance.id;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 use tribune_os::posix::Errno;
 
-use super::errors::{ConnectError, fault_kind};
+use super::errors::{ConnectError, describe, fault_kind};
 use crate::limits::Limits;
 use crate::proxy::socket::Socket;
 use crate::proxy::tally::FaultKind;
@@ -74,6 +74,6 @@ fn connect_error(error: &io::Error, address: &str) -> ConnectError {
         Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
             ConnectError::Exhausted(error.to_string(), kind)
         }
-        _ => ConnectError::Unreachable(error.to_string(), kind),
+        _ => ConnectError::Unreachable(describe(error), kind),
     }
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
-use rustls::{AlertDescription, CertificateError};
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tribune_os::posix::Errno;
 
 use crate::proxy::tally::FaultKind;
@@ -81,9 +81,23 @@ pub fn fault_kind_of_break(error: &(dyn Error + 'static)) -> FaultKind {
         .unwrap_or(FaultKind::ConnectionLost)
 }
 
+/// Describes the error of a connection that could not be opened.
+pub fn describe(error: &io::Error) -> String {
+    match tls_error(error) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            format!("it does not speak TLS: {error}")
+        }
+        _ => error.to_string(),
+    }
+}
+
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 /// Returns `None` if the error does not come from TLS.
 fn tls_fault_kind(error: &io::Error) -> Option<FaultKind> {
-    Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+    Some(match tls_error(error)? {
         rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
         | rustls::Error::InvalidCertificate(
             CertificateError::Expired

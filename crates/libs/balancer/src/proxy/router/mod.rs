@@ -7,7 +7,6 @@
 //! [`Acceptor`], as the edge proxy and the sidecar do. Without one, the balancer's own
 //! [`Rules`](super::Rules) decide.
 
-pub(super) mod acceptance;
 pub(super) mod admission;
 mod backend;
 mod by_settings;

@@ -107,6 +107,54 @@ fn one_hanging_instance_is_noticed_while_another_one_serves() {
 }
 
 #[test]
+fn a_tcp_instance_hangs_only_if_it_used_to_respond() {
+    fn answers_once(_: usize, stream: TcpStream) {
+        let mut stream = BufReader::new(stream);
+        while let Some(head) = read_head(&mut stream) {
+            if head.starts_with("PING") {
+                stream.get_mut().write_all(b"PONG").unwrap();
+            }
+        }
+    }
+    let settings = LoadBalancer {
+        protocol: Protocol::Tcp,
+        ..LoadBalancer::default()
+    };
+    let world = World::start(settings, &[answers_once]);
+    let call = |request: &[u8], patience| {
+        let mut stream = world.connect();
+        stream.write_all(request).unwrap();
+        stream.set_read_timeout(Some(patience)).unwrap();
+        let _ = stream.read(&mut [0; 4]);
+        // The instance closes its side after the balancer has seen the client's departure.
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        stream.set_read_timeout(None).unwrap();
+        stream.read_to_end(&mut Vec::new()).unwrap();
+        next_traffic(&world).last_fault.map(|fault| fault.kind)
+    };
+    assert_eq!(call(b"LOG\r\n\r\n", Duration::from_secs(1)), None);
+    assert_eq!(call(b"PING\r\n\r\n", Duration::from_secs(20)), None);
+    assert_eq!(call(b"", Duration::from_secs(2)), None, "an idle client");
+    let fault = call(b"GET\r\n\r\n", Duration::from_secs(1));
+    assert_eq!(fault, Some(FaultKind::TimedOut));
+}
+
+#[test]
+fn an_error_status_names_its_instance() {
+    let world = World::start(LoadBalancer::default(), &[answers_with::<500>]);
+    world.get();
+    let text = next_traffic(&world).last_fault.unwrap().text;
+    assert!(text.contains(&world.addresses[0].to_string()), "{text}");
+}
+
+#[test]
+fn an_instance_without_tls_is_said_not_to_speak_it() {
+    let error = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
+    let text = crate::proxy::instance::errors::describe(&std::io::Error::other(error));
+    assert!(text.starts_with("it does not speak TLS"), "{text}");
+}
+
+#[test]
 fn a_route_with_nothing_but_cancelled_long_polls_does_not_fail() {
     let world = World::start(LoadBalancer::default(), &[hangs]);
     give_up_after(&world, Duration::from_secs(1));
