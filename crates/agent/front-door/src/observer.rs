@@ -11,7 +11,7 @@ use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::{Fault, FaultKind};
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_edge::{Edge, RouteTraffic};
-use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::balancer::{BalancerState, CertificateTrouble};
 use tribune_outcomes::{Cause, Failure};
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow, StepRow};
 use tribune_routes::inquiry::Site;
@@ -106,6 +106,15 @@ impl Observer {
             let files = CertificateFile::of_store(self.edge.certificates()).into_iter();
             let troubles = files.filter_map(|file| file.trouble(&owner, now_s()));
             state.certificates.extend(troubles);
+        }
+        for name in self.edge.hosts_without_certificate() {
+            state.certificates.push(CertificateTrouble {
+                cause: format!(
+                    "clients ask for {name} over TLS, and the balancer has no certificate for it"
+                ),
+                name,
+                expires: None,
+            });
         }
         let ordered = self.acme.status().into_iter();
         state

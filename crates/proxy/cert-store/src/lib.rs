@@ -157,6 +157,15 @@ impl CertificateStore {
         self.issuer.get()?.challenge_certificate(server_name)
     }
 
+    /// Returns true if there is any certificate for the name, even an expired one.
+    pub fn covers(&self, name: &str) -> bool {
+        let is_issued = self
+            .issuer
+            .get()
+            .is_some_and(|issuer| issuer.certificate(name).is_some());
+        is_issued || self.index.load().covering(name).next().is_some()
+    }
+
     /// Returns true if a file contains a certificate for the name that is valid now, and does not
     /// expire soon.
     pub fn has_file_for(&self, name: &str) -> bool {

@@ -228,6 +228,13 @@ impl Edge {
         traffic::take(&self.shared)
     }
 
+    /// Returns the hosts of routes whose TLS handshakes keep failing for lack of a certificate.
+    pub fn hosts_without_certificate(&self) -> Vec<String> {
+        let mut hosts = self.shared.uncovered_hosts.failing(now());
+        hosts.retain(|host| self.shared.lacks_certificate(host));
+        hosts
+    }
+
     /// Returns the routes that have recently disappeared with the last instance of their service.
     pub fn lost_routes(&self) -> Vec<Arc<Entry>> {
         self.lost_routes_at(now())

@@ -20,7 +20,7 @@ use tribune_routes::table::Table;
 use crate::config::Config;
 use crate::middlewares::basic_auth::Hashers;
 use crate::middlewares::rate_limit::Buckets;
-use crate::tls::ServerTls;
+use crate::tls::{ServerTls, UncoveredHosts};
 use crate::traffic::LostRoutes;
 
 pub(crate) struct Shared {
@@ -33,6 +33,7 @@ pub(crate) struct Shared {
     /// Counts the requests that arrive while the routes are not known.
     pub unrouted: Arc<Tally>,
     pub lost_routes: LostRoutes,
+    pub uncovered_hosts: UncoveredHosts,
     /// True once the route table has the routes from all service tags.
     is_complete: AtomicBool,
     /// Wakes the tasks that wait for `is_complete`.
@@ -75,6 +76,7 @@ impl Shared {
             hashers: Hashers::default(),
             unrouted: Arc::default(),
             lost_routes: LostRoutes::default(),
+            uncovered_hosts: UncoveredHosts::default(),
             completed: Notify::new(),
             has_wait_timed_out: AtomicBool::new(false),
         }
@@ -85,6 +87,13 @@ impl Shared {
     /// loaded table is an older one that still lacks routes.
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Acquire)
+    }
+
+    /// Returns true if a route names `host`, but there is no certificate for it and none will be
+    /// ordered. `host` is in lower case.
+    pub fn lacks_certificate(&self, host: &str) -> bool {
+        let routed = self.routing.load().table.tls_host(host);
+        routed.is_some_and(|routed| !routed.wants_acme) && !self.certificates.covers(host)
     }
 
     pub fn set_complete(&self) {

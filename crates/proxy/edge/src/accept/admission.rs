@@ -22,7 +22,9 @@ use rustls::server::ClientHello;
 use rustls::sign::CertifiedKey;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival, ConnectionHandler};
+use tribune_balancer::proxy::router::{
+    Addresses, Admission, Admitted, Arrival, ConnectionHandler, now,
+};
 use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
@@ -393,7 +395,13 @@ impl NewConnection<'_> {
             &configs.http
         };
 
-        let mut stream = start.decrypt(hello, config.clone()).await?;
+        let decrypted = start.decrypt(hello, config.clone()).await;
+        let mut stream = decrypted.inspect_err(|_| {
+            let host = server_name.to_ascii_lowercase();
+            if port.shared.lacks_certificate(&host) {
+                port.shared.uncovered_hosts.note_failure(host, now());
+            }
+        })?;
         let (_, tls_connection) = stream.get_ref();
         let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();

@@ -57,6 +57,31 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
 }
 
 #[tokio::test]
+async fn only_the_host_of_a_route_is_reported_for_lacking_a_certificate() {
+    let ca = Ca::new(&["a.test"]);
+    let routes =
+        json!([{ "host": "a.test", "service": "web" }, { "host": "b.test", "service": "web" }]);
+    let front = Front::start(json!({ "certificate_dir": ca.directory(), "routes": routes }));
+    let distrustful = Ca::new(&[]).client(None);
+    let reported = async {
+        let mut rounds = tokio::time::interval(std::time::Duration::from_millis(500));
+        loop {
+            rounds.tick().await;
+            for name in ["a.test", "c.test", "b.test"] {
+                let handshake = shake(&distrustful, front.proxy.address(), name).await;
+                assert!(handshake.is_err());
+            }
+            let hosts = front.edge.hosts_without_certificate();
+            if !hosts.is_empty() {
+                return hosts;
+            }
+        }
+    };
+    let hosts = tokio::time::timeout(std::time::Duration::from_secs(30), reported).await;
+    assert_eq!(hosts.unwrap(), ["b.test"]);
+}
+
+#[tokio::test]
 async fn a_route_checks_the_client_certificate_for_each_request() {
     let ca = Ca::new(&["*.a.test", "b.test"]);
     let clients = Ca::new(&[]);
