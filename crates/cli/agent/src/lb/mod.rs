@@ -97,14 +97,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_json = false;
     let (log, telemetry) = install_log(flags.text_or("log-level", "info"), is_json)?;
     rlimit::raise();
-    let client = if settings::has_own_datacenter(flags, &configs) {
-        // Here `-datacenter` selects only the services to balance, and is already in the balancers'
-        // settings. Keep it from the HTTP client, which must fetch the balancers' TLS certificates
-        // from the local datacenter.
-        console.client(&flags.without("datacenter"))?
-    } else {
-        console.client(flags)?
-    };
+    // `-datacenter` selects only the services to balance, and is already in the balancers' settings.
+    // Certificates and reports belong to the agent's own datacenter.
+    let client = console.client(&flags.without("datacenter"))?;
     let result = runtime()?.block_on(async {
         // Catch SIGUSR1, which would otherwise end the process. Existing logrotate rules for
         // Traefik and nginx send it.
