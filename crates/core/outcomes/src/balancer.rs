@@ -9,10 +9,13 @@ use crate::report::REPORT_BYTES_MAX;
 
 /// The most certificates, and the most services with refused tags, that a balancer reports.
 pub const TROUBLES_MAX: usize = 50;
-/// All balancers of a process share this part of its report. The rest is for its activities.
+/// All balancers of a process share these bytes of its report. The rest is for its activities.
 pub const BALANCERS_BYTES_MAX: usize = REPORT_BYTES_MAX / 2;
+/// The name of the `ApiAccess` activity in which an agent counts the reports that it refuses.
+pub const REFUSED_REPORTS: &str = "load balancer reports";
 
-/// A front door, or a balancer that runs outside an agent.
+/// The state of a front door, or of any balancer in a `tribune lb` process. Other balancers in an
+/// agent report no state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BalancerState {

@@ -25,7 +25,7 @@ pub struct Board {
     /// The last report of each process that has promised another.
     reports: SortedMap<Key, Entry>,
     /// When a leader last answered this server.
-    fetched_at: Duration,
+    last_answer_at: Duration,
 }
 
 /// Identifies a reporter. The node comes last, so that the reporters with one id are neighbours.
@@ -36,13 +36,22 @@ struct Key {
     node: String,
 }
 
+impl Key {
+    fn of(reporter: &Reporter) -> Key {
+        Key {
+            kind: reporter.kind,
+            id: reporter.id.clone(),
+            node: reporter.node.clone(),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Entry {
     report: Arc<Report>,
     /// When this server first fetched a report of this reporter.
     known_since: Duration,
-    /// How old the report was when it was last fetched, and when that was.
-    age: Duration,
+    age_when_fetched: Duration,
     fetched_at: Duration,
     /// For how long the reporter has been silent although there was a leader to report to.
     silence: Duration,
@@ -50,7 +59,7 @@ struct Entry {
 
 impl Entry {
     fn age_at(&self, now: Duration) -> Duration {
-        self.age + now.saturating_sub(self.fetched_at)
+        self.age_when_fetched + now.saturating_sub(self.fetched_at)
     }
 
     fn is_silent(&self) -> bool {
@@ -65,8 +74,9 @@ impl Entry {
 
     /// True if this reporter has appeared, and has reported, since the last report of `earlier`.
     fn follows(&self, earlier: &Entry, now: Duration) -> bool {
-        let known_for = now.saturating_sub(self.known_since);
-        known_for.max(self.age_at(now)) < earlier.age_at(now)
+        let has_appeared_later = now.saturating_sub(self.known_since) < earlier.age_at(now);
+        let has_reported_later = self.age_at(now) < earlier.age_at(now);
+        has_appeared_later && has_reported_later
     }
 }
 
@@ -87,9 +97,10 @@ impl Board {
     /// has been collecting reports for `leader_age`.
     pub fn update(&mut self, now: Duration, leader_age: Duration, held: Vec<(Duration, Report)>) {
         // Time without a leader does not count, because nobody can report then.
-        let gap = now.saturating_sub(self.fetched_at).min(leader_age);
-        self.fetched_at = now;
+        let gap = now.saturating_sub(self.last_answer_at).min(leader_age);
+        self.last_answer_at = now;
         if gap > FETCH_GAP_MAX {
+            // This server may have missed a reporter's last report, and would call it silent.
             self.reports.clear();
         }
         for entry in self.reports.values_mut() {
@@ -98,8 +109,7 @@ impl Board {
         self.reports.retain(|_, entry| entry.silence < SILENCE_MAX);
 
         for (age, report) in held {
-            let Reporter { kind, node, id } = report.reporter.clone();
-            let key = Key { kind, id, node };
+            let key = Key::of(&report.reporter);
             if !report.promises_another() {
                 self.reports.remove(&key);
             } else if self.reports.len() < REPORTERS_MAX || self.reports.contains_key(&key) {
@@ -107,7 +117,7 @@ impl Board {
                 let entry = Entry {
                     report: Arc::new(report),
                     known_since: previous.map_or(now, |previous| previous.known_since),
-                    age,
+                    age_when_fetched: age,
                     fetched_at: now,
                     silence: age,
                 };

@@ -1,11 +1,9 @@
 //! Decides whether an activity is failing, from one sample of its outcomes per second.
 //!
 //! Failures that follow each other form a *streak*. A streak is a problem once it has lasted five
-//! seconds, so that the brief errors of a restart or an election raise no alarm. Requests must also
-//! have failed in three different seconds, and at least one recent request in ten must fail.
-//!
-//! A job's streak ends with its next success. A streak of requests ends once the next failure is
-//! overdue.
+//! seconds, so that the brief errors of a restart or an election raise no alarm. A job's streak
+//! ends with its next success. Requests must also fail often enough, and `streak` decides for how
+//! long they have done so.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,22 +11,19 @@ use std::time::Duration;
 use crate::activity::Activity;
 use crate::cause::Failure;
 use crate::report::{ActivityReport, Counts, Failing, LastFailure};
+use crate::streak::Streak;
 
 /// How long failures must go on to be a problem.
 const STREAK_TIME_MIN: Duration = Duration::from_secs(5);
-/// In how many samples requests must have failed to be a problem.
-const FAILED_SAMPLES_MIN: u32 = 3;
 /// Requests are a problem only if at least one in this many fails.
 const ATTEMPTS_PER_FAILURE_MAX: u64 = 10;
 /// The share of failures is measured from this long before the last one.
 const RECENT_TIME: Duration = Duration::from_secs(10);
-/// The next failure is overdue after this many times the streak's average pause between failures,
-/// within the two limits below. So a caller that tries twice a minute keeps a problem alive, while
-/// that of a busy service ends soon.
-const OVERDUE_PAUSES: u32 = 3;
-const OVERDUE_TIME_MIN: Duration = Duration::from_secs(5);
-const OVERDUE_TIME_MAX: Duration = MINUTE;
-const MINUTE: Duration = Duration::from_secs(60);
+/// With little traffic, a share over that time is mostly chance. So it is also measured over at
+/// least this many attempts.
+const RELIABLE_ATTEMPTS_MIN: u64 = 50;
+/// How long samples are kept.
+const ONE_MINUTE: Duration = Duration::from_secs(60);
 
 /// The outcomes of an activity since its previous sample.
 #[derive(Clone, Debug, Default)]
@@ -65,7 +60,7 @@ impl Record {
     /// Adds a sample. Call this regularly, even without attempts, because a streak ends with time.
     pub fn add(&mut self, now: Duration, sample: Sample) {
         self.samples
-            .retain(|(at, _)| now.saturating_sub(*at) < MINUTE);
+            .retain(|(at, _)| now.saturating_sub(*at) < ONE_MINUTE);
         if sample.counts.attempts > 0 {
             self.samples.push_back((now, sample.counts));
         }
@@ -74,33 +69,33 @@ impl Record {
 
         if let Some(failure) = sample.last_failure {
             self.last_failure = Some((now, failure));
-            self.streak.get_or_insert(Streak::new(now)).extend(now);
+            match &mut self.streak {
+                Some(streak) => streak.add_failure(now),
+                None => self.streak = Some(Streak::new(now)),
+            }
         } else if has_success && let Some(streak) = &mut self.streak {
-            streak.is_followed_by_success = true;
+            streak.add_success();
         }
 
-        let is_over = if self.activity.part.is_job() {
-            sample.ends_with_success
+        if self.activity.part.is_job() {
+            self.streak.take_if(|_| sample.ends_with_success);
         } else {
-            self.streak.is_some_and(|streak| streak.is_overdue(now))
-        };
-        if is_over {
-            self.streak = None;
+            self.streak.take_if(|streak| streak.is_overdue(now));
         }
     }
 
     /// Returns `None` unless the activity's failures are a problem.
     pub fn failing(&self, now: Duration) -> Option<Failing> {
-        let streak = self.streak?;
-        let age = now.saturating_sub(streak.first_at);
-        let recent_since = streak.last_at.saturating_sub(RECENT_TIME);
-        let recent = self.counts_since(recent_since.max(streak.first_at));
+        let streak = self.streak.as_ref()?;
+        let age = now.saturating_sub(streak.first_at());
+        let recent_since = streak.last_at().saturating_sub(RECENT_TIME);
+        let recent = self.counts_since(recent_since.max(streak.first_at()));
         let is_problem = if self.activity.part.is_job() {
             age >= STREAK_TIME_MIN
         } else {
-            streak.length() >= STREAK_TIME_MIN
-                && streak.failed_samples >= FAILED_SAMPLES_MIN
-                && recent.attempts <= recent.failures.saturating_mul(ATTEMPTS_PER_FAILURE_MAX)
+            streak.steady_time() >= STREAK_TIME_MIN
+                && (is_frequent(recent) || is_frequent(self.latest_attempts(streak)))
+                && !streak.seems_repaired()
         };
         is_problem.then(|| Failing {
             age_ms: whole_ms(age),
@@ -108,7 +103,7 @@ impl Record {
         })
     }
 
-    /// True if the activity was attempted in the last minute, or its last attempt is a problem.
+    /// True if the activity was attempted in the last minute, or its streak has not ended.
     pub fn is_in_use(&self) -> bool {
         !self.samples.is_empty() || self.streak.is_some()
     }
@@ -120,7 +115,7 @@ impl Record {
     pub fn report(&self, now: Duration) -> ActivityReport {
         ActivityReport {
             activity: self.activity.clone(),
-            minute: self.counts_since(Duration::ZERO),
+            minute: self.last_minute(),
             has_succeeded: self.has_succeeded,
             last_failure: self.recent_failure(now),
             failing: self.failing(now),
@@ -130,11 +125,28 @@ impl Record {
     fn recent_failure(&self, now: Duration) -> Option<LastFailure> {
         let (at, failure) = self.last_failure.as_ref()?;
         let age = now.saturating_sub(*at);
-        let is_recent = age < MINUTE || self.streak.is_some();
+        let is_recent = age < ONE_MINUTE || self.streak.is_some();
         is_recent.then(|| LastFailure {
             failure: failure.clone(),
             age_ms: whole_ms(age),
         })
+    }
+
+    /// Adds up the latest samples of the streak, until they have enough attempts to be reliable.
+    fn latest_attempts(&self, streak: &Streak) -> Counts {
+        let mut sum = Counts::default();
+        for (at, counts) in self.samples.iter().rev() {
+            if sum.attempts >= RELIABLE_ATTEMPTS_MIN || *at < streak.first_at() {
+                break;
+            }
+            sum = sum.plus(*counts);
+        }
+        sum
+    }
+
+    fn last_minute(&self) -> Counts {
+        // Older samples have already been removed.
+        self.counts_since(Duration::ZERO)
     }
 
     fn counts_since(&self, since: Duration) -> Counts {
@@ -143,46 +155,8 @@ impl Record {
     }
 }
 
-/// Failures that follow each other closely.
-#[derive(Clone, Copy, Debug)]
-struct Streak {
-    first_at: Duration,
-    last_at: Duration,
-    failed_samples: u32,
-    /// True if a sample after the last failure had a success.
-    is_followed_by_success: bool,
-}
-
-impl Streak {
-    fn new(now: Duration) -> Streak {
-        Streak {
-            first_at: now,
-            last_at: now,
-            failed_samples: 0,
-            is_followed_by_success: false,
-        }
-    }
-
-    fn extend(&mut self, now: Duration) {
-        self.last_at = now;
-        self.failed_samples = self.failed_samples.saturating_add(1);
-        self.is_followed_by_success = false;
-    }
-
-    fn length(&self) -> Duration {
-        self.last_at.saturating_sub(self.first_at)
-    }
-
-    /// True if another failure would have come by now.
-    fn is_overdue(&self, now: Duration) -> bool {
-        let pauses = self.failed_samples.saturating_sub(1);
-        let wait = match self.length().checked_div(pauses) {
-            _ if self.is_followed_by_success => OVERDUE_TIME_MIN,
-            Some(average_pause) => average_pause * OVERDUE_PAUSES,
-            None => OVERDUE_TIME_MAX,
-        };
-        now.saturating_sub(self.last_at) >= wait.clamp(OVERDUE_TIME_MIN, OVERDUE_TIME_MAX)
-    }
+fn is_frequent(counts: Counts) -> bool {
+    counts.fails_at_least_one_in(ATTEMPTS_PER_FAILURE_MAX)
 }
 
 pub(crate) fn whole_ms(time: Duration) -> u64 {
@@ -230,8 +204,48 @@ mod tests {
 
     #[test]
     fn lasting_failures_are_a_problem_until_the_next_one_is_overdue() {
-        assert_eq!(verdicts(Part::Route, "oxxxxxxxoooooo"), "------FFFFFF--");
         assert_eq!(verdicts(Part::Route, "o5555555......"), "------FFFFFF--");
+    }
+
+    #[test]
+    fn an_outage_is_over_after_two_seconds_of_successes() {
+        assert_eq!(verdicts(Part::Route, "oxxxxxxxoooooo"), "------FFF-----");
+    }
+
+    #[test]
+    fn failures_that_come_and_go_are_one_lasting_problem() {
+        let verdicts = verdicts(Part::Route, &"xxxooo".repeat(10));
+        assert_eq!(verdicts.trim_start_matches('-'), "F".repeat(52));
+    }
+
+    #[test]
+    fn a_steady_share_of_failures_among_few_requests_is_one_lasting_problem() {
+        // Each digit is the number of failures among that second's two requests.
+        let failures = "1010010001011000100000021001020000000120110001000002100000010100";
+        let mut record = Record::new(Activity::of(Part::Route));
+        for (second, digit) in (0..).zip(failures.chars()) {
+            let failures = u64::from(digit.to_digit(10).unwrap());
+            let sample = Sample {
+                counts: Counts {
+                    attempts: 2,
+                    failures,
+                },
+                last_failure: (failures > 0).then(Failure::default),
+                ends_with_success: true,
+            };
+            let now = Duration::from_secs(second);
+            record.add(now, sample);
+            assert!(second < 11 || record.failing(now).is_some(), "{second}");
+        }
+    }
+
+    #[test]
+    fn a_stray_failure_neither_starts_a_problem_early_nor_prolongs_it() {
+        let stray = format!("x{}", ".".repeat(50));
+        assert!(!verdicts(Part::ApiAccess, &format!("{stray}xxx......")).contains('F'));
+
+        let verdicts = verdicts(Part::ApiAccess, &format!("{stray}xxxxxxx......"));
+        assert_eq!(verdicts, format!("{}FFFFFFF--", "-".repeat(55)));
     }
 
     #[test]

@@ -22,6 +22,9 @@ pub struct Report {
     /// The balancers that the process runs. It keeps reporting while it has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancerState>,
+    /// The repairs that a server tells the other servers about. No other reporter has any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<Repair>,
 }
 
 impl Report {
@@ -42,6 +45,7 @@ impl Report {
             activities: selected,
             omitted: 0,
             balancers,
+            repairs: Vec::new(),
         }
     }
 
@@ -88,6 +92,15 @@ impl Report {
     pub fn from_json(json: &[u8]) -> serde_json::Result<Report> {
         serde_json::from_slice(json)
     }
+}
+
+/// Something that a server has seen working again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Repair {
+    /// What was repaired, in a form that only the diagnosis reads.
+    pub subject: String,
+    pub age_ms: u64,
 }
 
 /// The process that sends a report.
@@ -156,6 +169,10 @@ pub struct Counts {
 }
 
 impl Counts {
+    pub fn fails_at_least_one_in(self, attempts: u64) -> bool {
+        self.failures.saturating_mul(attempts) >= self.attempts
+    }
+
     #[must_use]
     pub fn plus(self, other: Counts) -> Counts {
         Counts {
@@ -178,7 +195,7 @@ pub struct LastFailure {
 pub struct Failing {
     /// The time since the first of the failures.
     pub age_ms: u64,
-    /// The attempts of the last few seconds, which show how large a share fails now.
+    /// The attempts since ten seconds before the last failure. They show how large a share fails.
     pub recent: Counts,
 }
 

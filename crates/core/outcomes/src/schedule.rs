@@ -1,5 +1,5 @@
-//! Decides when a process sends a report. A healthy agent sends none, so the servers' work follows
-//! the number of failures, and not the number of agents.
+//! Decides when a process sends a report. A healthy agent sends one only when it starts, so the
+//! servers' work follows the number of failures, and not the number of agents.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a process repeats its report.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// For how long a process keeps saying that its failures are over. Only the leader receives a
-/// report, and it may be replaced before the other servers have fetched that.
+/// report, and a new leader may take over before the other servers have fetched it.
 const ALL_CLEAR_TIME: Duration = Duration::from_secs(12);
 
 #[derive(Clone, Debug, Default)]
@@ -20,7 +20,7 @@ pub struct Schedule {
     delivered_at: Option<Duration>,
     /// The failing activities in that report.
     delivered_failures: Vec<Activity>,
-    /// Until when reports are repeated although they are empty.
+    /// Until when empty reports are repeated, counted from the first of them.
     all_clear_until: Duration,
     /// True if the last delivered report made the servers expect another one.
     has_promised: bool,
