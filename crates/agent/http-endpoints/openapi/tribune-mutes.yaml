@@ -83,7 +83,7 @@ components:
     Mute:
       type: object
       description: A mute of a problem, or of a kind of problem.
-      required: [ID, Reason, Since, Until, By]
+      required: [ID, Reason, Since, Until, By, WarningsOnly]
       properties:
         ID: {type: string, description: 'The ID of a problem, or a kind of problem.'}
         Reason: {type: string, description: Why the problem is muted.}
@@ -94,3 +94,8 @@ components:
           description: >-
             The accessor ID of the token that set the mute. Without access control, the address
             of the client.
+        WarningsOnly:
+          type: boolean
+          description: >-
+            True if the problem was a warning when it was muted. The mute then does not apply
+            while the problem is critical.

@@ -16,7 +16,8 @@ pub const MUTE: Command = Command {
 Mutes a known problem. `{program} status` still lists the problem, but it no
 longer affects the exit code. ID is the ID of one problem, or a kind of
 problem, which mutes all problems of that kind. Muting an ID again replaces
-its reason and its end time.
+its reason and its end time. If you mute a problem while it is a warning, the
+mute does not apply once the problem becomes critical.
 
     $ {program} status mute -for=2h -reason=\"new disk\" service-failing/web
     $ {program} status mute -for=24h -reason=\"kernel upgrades\" node-maintenance
@@ -97,6 +98,10 @@ fn mute(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         format!("Muted {} until {}\n", visible::line(&mute.id), mute.until)
     });
 
+    if mute.warnings_only {
+        console.notice("The problem is a warning. If it becomes critical, it is no longer muted.");
+    }
+
     // A problem may be muted before it occurs, but the ID may also be mistyped. The mute is
     // stored, so a failure to check that is not an error.
     let problems = raw::get(&client, PROBLEMS_ROUTE, "", &[]);
@@ -150,7 +155,8 @@ fn only_id(flags: &Parsed) -> Result<&str, Failure> {
 fn may_have_problem(diagnosis: &Diagnosis, id: &str) -> bool {
     let is_incomplete = !diagnosis.omitted.is_empty() || !diagnosis.unchecked.is_empty();
     let mut problems = diagnosis.problems.iter();
-    is_incomplete || problems.any(|problem| problem.id == id || problem.kind.name() == id)
+    is_incomplete
+        || problems.any(|problem| problem.id.eq_ignore_ascii_case(id) || problem.kind.name() == id)
 }
 
 fn mutes_table(mutes: &[Mute]) -> String {

@@ -8,14 +8,17 @@ use tribune_api::decode::{Unknown, decode};
 use tribune_api::operator::mute::{Mute, MuteRequest};
 use tribune_api::time::GoTime;
 use tribune_base::clock::{wall_ms, whole_ms};
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, Read, Write};
-use tribune_diagnosis::report::ProblemKind;
+use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
 use tribune_state::cluster_settings::{MUTE_ID_BYTES_MAX, MuteRow, MuteSet, SystemCommand};
-use tribune_state::{Command, Outcome, Refusal, query};
+use tribune_state::{Caller, Command, Outcome, Refusal, query};
+
+use super::problems::audience;
 
 /// The limit of a request body, which has a short reason and a duration.
 const BODY_BYTES_MAX: usize = 16 << 10;
@@ -45,7 +48,7 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write_of_keys(&call, &api.config)?;
     let layout = api.layout(&call.params);
     let id = requested_id(&call)?;
-    require_mutable_kind(&id)?;
+    require_kind_can_be_muted(&id)?;
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let request: MuteRequest = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("error parsing the mute: {error}")))?;
@@ -53,6 +56,7 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         id: id.clone(),
         reason: request.reason,
         duration_ms: whole_ms(request.duration.to_std()),
+        is_for_warnings_only: is_warning_now(&api, &write.caller, &id).await?,
     };
     set.validate()
         .map_err(|error| HttpError::bad(error.to_string()))?;
@@ -82,6 +86,23 @@ pub async fn end(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&was_in_force, api.layout(&call.params)))
 }
 
+/// True if a problem has this ID, and is only a warning. Whoever mutes it has not accepted that it
+/// becomes critical.
+async fn is_warning_now(api: &Api, caller: &Caller, id: &str) -> Result<bool, HttpError> {
+    let call = ServerCall::Diagnose(audience(api));
+    let json = match api.cluster.call(call, caller.clone()).await {
+        Ok(CallOutcome::Diagnosis(json)) => json,
+        // Such a server refuses the mute too.
+        Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(false),
+        Err(error) => return Err(error.into()),
+    };
+    let diagnosis =
+        Diagnosis::from_json(&json).map_err(|error| HttpError::internal(error.to_string()))?;
+    let mut problems = diagnosis.problems.iter();
+    let problem = problems.find(|problem| problem.id.eq_ignore_ascii_case(id));
+    Ok(problem.is_some_and(|problem| problem.severity == Severity::Warning))
+}
+
 fn requested_id(call: &Call) -> Result<String, HttpError> {
     let id = call.params.public("id");
     if id.is_empty() {
@@ -96,7 +117,7 @@ fn requested_id(call: &Call) -> Result<String, HttpError> {
 }
 
 /// Refuses an ID that no problem from the servers can have, because its mute would have no effect.
-fn require_mutable_kind(id: &str) -> Result<(), HttpError> {
+fn require_kind_can_be_muted(id: &str) -> Result<(), HttpError> {
     let (kind_name, subject) = match id.split_once('/') {
         Some((kind_name, subject)) => (kind_name, Some(subject)),
         None => (id, None),
@@ -139,5 +160,6 @@ fn describe(row: &MuteRow) -> Mute {
         since: whole_seconds(row.since_ms),
         until: whole_seconds(row.until_ms),
         by: row.author.to_string(),
+        warnings_only: row.is_for_warnings_only,
     }
 }

@@ -128,6 +128,7 @@ mod tests {
             id: "node-lost".to_owned(),
             reason: "known".to_owned(),
             duration_ms: 60_000,
+            is_for_warnings_only: false,
         };
         let commands = [
             SystemCommand::Level(LEVEL_OUTCOMES),

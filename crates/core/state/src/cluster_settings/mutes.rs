@@ -35,6 +35,8 @@ pub struct MuteSet {
     pub id: String,
     pub reason: String,
     pub duration_ms: u64,
+    /// True if the mute does not apply while the problem is critical.
+    pub is_for_warnings_only: bool,
 }
 
 impl MuteSet {
@@ -92,6 +94,8 @@ pub struct MuteRow {
     pub until_ms: u64,
     /// When the mute ends, in the cluster's running time ([`System::running_ms`]).
     pub until_running_ms: u64,
+    /// True if the mute does not apply while the problem is critical.
+    pub is_for_warnings_only: bool,
 }
 
 impl MuteRow {
@@ -148,6 +152,7 @@ pub(super) fn set(
         since_ms: system.stamp_ms,
         until_ms: system.stamp_ms.saturating_add(command.duration_ms),
         until_running_ms: running_ms.saturating_add(command.duration_ms),
+        is_for_warnings_only: command.is_for_warnings_only,
     };
     mutes.insert(row.id.clone(), Arc::new(row));
     Ok(())

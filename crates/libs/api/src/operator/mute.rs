@@ -34,4 +34,7 @@ pub struct Mute {
     /// The accessor ID of the token that set the mute. Without access control, this is the address
     /// of the client.
     pub by: String,
+    /// True if the problem was a warning when it was muted. The mute then does not apply while the
+    /// problem is critical.
+    pub warnings_only: bool,
 }

@@ -62,6 +62,8 @@ fn a_mute_changes_the_verdict_at_once_and_the_problem_stays_listed() {
         let muted = diagnosis();
         assert_eq!(muted["Status"], "well");
         let listed = &mutes(client)[0];
+        let is_one_problem = muted["Problems"][0]["ID"] == listed["ID"];
+        assert_eq!(listed["WarningsOnly"], is_one_problem);
         for field in ["Reason", "Until", "By"] {
             assert_eq!(muted["Problems"][0]["Mute"][field], listed[field]);
         }

@@ -69,6 +69,7 @@ fn mute(id: &str, reason: &str, duration_ms: u64) -> Command {
         id: id.to_owned(),
         reason: reason.to_owned(),
         duration_ms,
+        is_for_warnings_only: false,
     })))
 }
 
