@@ -843,7 +843,8 @@ components:
             One of `permission`, `blocked` (by `block_endpoints`), `no-servers`, `no-leader`,
             `leader-silent`, `old-servers`, `server-behind`, `not-asked` (a datacenter has
             only just joined), `not-reported` (some proxies report no calls) and
-            `too-many-failures`. Later releases may add reasons.
+            `too-many-failures`. A caveat may also have `reports-refused`.
+            Later releases may add reasons.
         Detail:
           type: string
           description: >-

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::balancer::{BalancerState, REFUSED_REPORTS};
 pub use tribune_outcomes::balancer::{CertificateTrouble, TROUBLES_MAX};
+use tribune_outcomes::{Activity, Cause, Part, TokenUse};
 use tribune_sorted::SortedMap;
 
 use crate::access::Viewer;
@@ -24,6 +25,10 @@ pub const REPORT_PREFIX: &str = "tribune/certificate-reports/";
 /// Every round of the diagnosis reads the keys, so they must be few and small.
 const REPORTS_MAX: usize = 200;
 const REPORT_BYTES_MAX: usize = 128 << 10;
+/// A balancer that cannot read the catalog tries again within this time.
+pub(crate) const BALANCER_RETRY_MS_MAX: u64 = 6000;
+/// The state of a balancer may be this old, because it reports every three seconds.
+const REPORT_AGE_MS_MAX: u64 = 3000;
 
 /// What keeps a front door from serving its routes, in the form that is written to a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +56,9 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let in_keys = states_in_keys(facts);
     let in_keys = in_keys.iter().map(|(node, state)| (*node, state));
     for (node, state) in in_keys.chain(reported_states(facts)) {
-        failing.extend(failure(state, node).map(|finding| (finding.key.clone(), finding)));
+        failing.extend(
+            failure(state, node, facts.now_ms).map(|finding| (finding.key.clone(), finding)),
+        );
         for (service, cause) in state.refused_tags.iter().take(TROUBLES_MAX) {
             let finding = by_service.entry(service.clone());
             let finding = finding.or_insert_with(|| refusal(service, node, cause));
@@ -71,6 +78,22 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
         .chain(failing.into_values())
         .chain(by_service.into_values())
         .collect()
+}
+
+/// True for the activity in which an agent counts the reports of balancers that it refuses.
+pub(crate) fn counts_refused_reports(activity: &Activity) -> bool {
+    activity.part == Part::ApiAccess && activity.name == REFUSED_REPORTS
+}
+
+/// True if an agent refuses the reports of a balancer that may well work. If the token is of no use
+/// to a balancer at all, the agent blames it as the balancer's token instead.
+pub(crate) fn is_only_unreported(activity: &Activity, cause: &Cause) -> bool {
+    let token = TokenUse::Balancer;
+    let is_unusable = [
+        Cause::TokenNotFound { token },
+        Cause::PermissionDenied { token },
+    ];
+    counts_refused_reports(activity) && !is_unusable.contains(cause)
 }
 
 /// Returns each balancer that still reports, with its node.
@@ -124,7 +147,7 @@ fn parse_key(json: &[u8]) -> BalancerState {
     }
 }
 
-fn failure(state: &BalancerState, node: &str) -> Option<Finding> {
+fn failure(state: &BalancerState, node: &str, now_ms: u64) -> Option<Finding> {
     let BalancerState {
         address: balancer,
         failures,
@@ -140,6 +163,8 @@ fn failure(state: &BalancerState, node: &str) -> Option<Finding> {
     node.clone_into(&mut finding.subject.node);
     finding.nodes.insert(node.to_owned());
     finding.breaks.push(Dependency::balancers_on(node));
+    finding.depends_on = vec![Dependency::agent_of_balancers(node)];
+    finding.may_outlast_repair_by(BALANCER_RETRY_MS_MAX + REPORT_AGE_MS_MAX, now_ms);
     let error = format!("{balancer}: {}", causes.join("; "));
     Some(finding.because(Reason::BalancerError).with_error(&error))
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_mesh_model::intention::Verdict;
-use tribune_outcomes::{Cause, KnownReport};
+use tribune_outcomes::{Activity, Cause, KnownReport, Part, Repair};
 use tribune_state::catalog::CheckRow;
 use tribune_state::mesh_traffic::FailureCause;
 use tribune_state::push::HeldReport;
@@ -24,7 +24,7 @@ pub struct Facts {
     /// The [`failed_rollouts`](crate::failed_rollouts) of the view.
     pub failed_rollouts: BTreeSet<Index>,
     pub leader: LeaderFacts,
-    /// What the intentions say now about each pair of the leader's troubled calls.
+    /// What the intentions say now about each pair of services whose calls fail or are denied.
     pub decisions: BTreeMap<ServicePair, Decision>,
     /// Tribune's agents that answer gossip.
     pub agents: Vec<RunningAgent>,
@@ -43,6 +43,8 @@ pub struct MuteRule {
     pub id: String,
     pub reason: String,
     pub until_ms: u64,
+    /// True if the mute does not apply while the problem is critical.
+    pub is_for_warnings_only: bool,
     /// Who made the request.
     pub by: String,
 }
@@ -55,6 +57,10 @@ pub struct OutcomeFacts {
     pub not_fetched: Option<UncheckedReason>,
     /// True if the leader had no room for some reports.
     pub is_incomplete: bool,
+    /// The repairs that the servers have shared, with their ages as of now.
+    pub repairs: Vec<Repair>,
+    /// The time since the leader's election, or 0 if it is unknown.
+    pub leader_age_ms: u64,
 }
 
 /// Consul's agents in the gossip pool. They are not among the running agents.
@@ -200,6 +206,18 @@ pub struct ServicePair {
     pub datacenter: String,
 }
 
+impl ServicePair {
+    /// Returns the pair whose calls an activity counts, if both services are in this datacenter.
+    pub fn of_calls(activity: &Activity) -> Option<ServicePair> {
+        let is_local_call = activity.part == Part::MeshCalls && activity.datacenter.is_empty();
+        is_local_call.then(|| ServicePair {
+            source: activity.name.clone(),
+            destination: activity.service.clone(),
+            datacenter: String::new(),
+        })
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Decision {
     /// Without an intention for the pair, this is the default.
@@ -286,7 +304,7 @@ pub struct CopyState {
     pub differences: Option<UnsettledConflicts>,
 }
 
-/// What another datacenter last said about the conflicts in its copies of this one.
+/// What another datacenter last said about the conflicts between its copies and the data here.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteConflicts {
     pub datacenter: String,

@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
 use tribune_outcomes::{Counts, Part};
 use tribune_sorted::SortedMap;
@@ -23,6 +24,8 @@ pub(crate) struct Finding {
     pub key: String,
     pub severity: Severity,
     pub reason: Reason,
+    /// True if another finding with the same id comes from a part that is closer to the cause.
+    pub is_cause_indirect: bool,
     pub error: String,
     pub output: String,
     pub since_ms: Option<u64>,
@@ -35,6 +38,7 @@ pub(crate) struct Finding {
     pub count: usize,
     pub total: usize,
     pub nodes: BTreeSet<String>,
+    /// What this finding lists if it becomes a problem itself.
     pub effects: Effects,
 
     /// What does not work while this finding exists.
@@ -43,7 +47,7 @@ pub(crate) struct Finding {
     pub depends_on: Vec<Dependency>,
     /// The kinds and keys of findings that describe the same trouble less precisely.
     pub supersedes: Vec<(ProblemKind, String)>,
-    /// What this finding adds to its cause, if it has one.
+    /// What this finding adds to the `effects` of its cause instead, if it has one.
     pub as_effect: Effects,
     pub escalation: Escalation,
     /// The last time at which the failure is known to have happened. If a dependency was repaired
@@ -98,16 +102,31 @@ impl Finding {
         self.since_ms = self.since_ms.into_iter().chain(time_ms).min();
     }
 
+    /// Says that the failure may have ended up to `time_ms` before `seen_at_ms`, because its end
+    /// takes that long to show. So it is no problem for that long after a repair.
+    pub fn may_outlast_repair_by(&mut self, time_ms: u64, seen_at_ms: u64) {
+        self.confirmed_at_ms = Some(seen_at_ms.saturating_sub(time_ms));
+    }
+
     /// The order of the list of problems, in which the worst comes first.
     pub fn compare_urgency(&self, other: &Finding) -> Ordering {
         (self.severity, self.kind, &self.key).cmp(&(other.severity, other.kind, &other.key))
     }
 
     pub fn id(&self) -> String {
-        if self.key.is_empty() {
+        self.id_with_key(&self.key)
+    }
+
+    /// Returns the id of the problem that this finding belongs to while many nodes have it.
+    pub fn widespread_id(&self) -> Option<String> {
+        Some(self.id_with_key(self.widespread_key.as_ref()?))
+    }
+
+    fn id_with_key(&self, key: &str) -> String {
+        if key.is_empty() {
             self.kind.name().to_owned()
         } else {
-            format!("{}/{}", self.kind.name(), cut_key(&self.key))
+            format!("{}/{}", self.kind.name(), cut_key(key))
         }
     }
 
@@ -147,7 +166,7 @@ impl Finding {
 }
 
 /// Something whose failure makes other things fail. Names of nodes and services are in lower case.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Dependency {
     Leader,
     /// A majority of the voters.
@@ -157,11 +176,19 @@ pub(crate) enum Dependency {
     /// The agent of a node runs, and reaches the servers.
     Agent(NodeName),
     Disk(NodeName),
+    /// The processes of a node can open files and connections.
+    OpenFiles(NodeName),
+    /// The token of a node's agent exists.
+    AgentToken(NodeName),
+    /// No certificate of a server has expired.
+    ServerCertificates,
     Clock(NodeName),
     /// The clock with which all agents compare theirs.
     LeaderClock,
     /// The load balancers on a node know their routes and instances.
     Balancers(NodeName),
+    /// The agent that the `tribune lb` processes of a node use has not left the cluster.
+    AgentOfBalancers(NodeName),
     /// A certificate of a load balancer, by its host or file.
     Certificate(String),
     /// All checks of the node itself pass.
@@ -197,7 +224,7 @@ impl Dependency {
 
     /// True if a service can work although this is broken. It is then a likely cause of failing
     /// requests, but not a certain one.
-    pub fn is_partial(&self) -> bool {
+    pub fn is_only_likely_cause(&self) -> bool {
         matches!(
             self,
             Dependency::EveryInstance(_) | Dependency::NodesOf(_) | Dependency::CallsFrom(_)
@@ -214,6 +241,10 @@ impl Dependency {
 
     pub fn clock_of(node: &str) -> Dependency {
         Dependency::Clock(NodeName::from(node).folded())
+    }
+
+    pub fn agent_of_balancers(node: &str) -> Dependency {
+        Dependency::AgentOfBalancers(NodeName::from(node).folded())
     }
 
     pub fn balancers_on(node: &str) -> Dependency {
@@ -276,6 +307,15 @@ impl Effects {
 /// The key of a problem that is about one node.
 pub(crate) fn node_key(node: &str) -> String {
     NodeName::from(node).folded().to_string()
+}
+
+/// The key of a problem that is about a service. `datacenter` is empty for this datacenter.
+pub(crate) fn service_key(service: &ServiceName, datacenter: &str) -> String {
+    if datacenter.is_empty() {
+        service.to_string()
+    } else {
+        format!("{service}@{datacenter}")
+    }
 }
 
 pub(crate) fn whole_seconds(time_ms: u64) -> GoTime {

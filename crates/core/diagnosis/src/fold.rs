@@ -21,7 +21,7 @@ use crate::report::{ProblemKind, Reason, Severity};
 
 /// A longer chain of causes, which only failing calls can form, becomes more than one problem.
 const CHAIN_LENGTH_MAX: usize = 16;
-/// If so many nodes have the same failure, it is one problem.
+/// The same failure on at least this many nodes is one problem.
 const WIDESPREAD_NODES_MIN: usize = 3;
 
 /// Returns the problems, with the worst first.
@@ -32,8 +32,8 @@ pub(crate) fn fold(
 ) -> Vec<Finding> {
     findings.order_by(compare_content);
     let mut roots = fold_effects(findings, mutes);
-    roots.retain(|root| !root.is_tentative && !is_aftermath(root, history));
-    group_widespread(&mut roots);
+    roots.retain(|root| !root.is_tentative && !history.is_aftermath(root));
+    group_widespread(&mut roots, mutes);
     let mut problems = merge_equal_ids(roots);
     problems.order_by(Finding::compare_urgency);
     problems
@@ -57,7 +57,7 @@ fn compare_content(one: &Finding, other: &Finding) -> Ordering {
 fn vagueness(finding: &Finding) -> u8 {
     match &finding.reason {
         reason if *reason == Reason::UNKNOWN => 2,
-        Reason::Observed(_) => 0,
+        Reason::Observed(_) if !finding.is_cause_indirect => 0,
         _ => 1,
     }
 }
@@ -65,8 +65,8 @@ fn vagueness(finding: &Finding) -> u8 {
 /// The link from a finding to its parent, which is given by its position in the list.
 #[derive(Clone, Copy)]
 enum Parent {
-    Supersedes(usize),
-    Causes(usize),
+    SupersededBy(usize),
+    CausedBy(usize),
 }
 
 /// Where a finding belongs.
@@ -98,13 +98,15 @@ fn fold_effects(findings: Vec<Finding>, mutes: Mutes<'_>) -> Vec<Finding> {
         match roots.get_mut(&placement.root) {
             Some(root) if placement.is_superseded => inherit(root, effect),
             Some(root) => add_effect(root, effect),
+            // The chain was cut at `CHAIN_LENGTH_MAX`, so its end is not a root.
             None => too_far.push(effect),
         }
     }
     roots.into_values().chain(too_far).collect()
 }
 
-/// Returns the positions of the muted problems, and of the findings that they certainly cause.
+/// Returns the positions of the muted problems, and of the findings that they certainly cause. This
+/// is a first pass over the certain links. In the second, these findings get no likely effects.
 fn muted_positions(findings: &[Finding], mutes: Mutes<'_>) -> BTreeSet<usize> {
     if mutes.is_empty() {
         return BTreeSet::new();
@@ -137,7 +139,7 @@ fn parents(findings: &[Finding], must_be_certain: impl Fn(usize) -> bool) -> Vec
     let mut breaking = SortedMap::<&Dependency, usize>::new();
     for (position, finding) in candidates {
         for dependency in &finding.breaks {
-            if dependency.is_partial() && must_be_certain(position) {
+            if dependency.is_only_likely_cause() && must_be_certain(position) {
                 continue;
             }
             breaking.entry(dependency).or_insert(position);
@@ -152,18 +154,19 @@ fn parents(findings: &[Finding], must_be_certain: impl Fn(usize) -> bool) -> Vec
             .iter()
             .filter_map(|dependency| breaking.get(&dependency).copied())
             .find(|cause| *cause != position);
-        let superseder = superseder.copied().map(Parent::Supersedes);
-        parents.push(superseder.or(cause.map(Parent::Causes)));
+        let superseder = superseder.copied().map(Parent::SupersededBy);
+        parents.push(superseder.or(cause.map(Parent::CausedBy)));
     }
     parents
 }
 
-/// Follows the parents of a finding. If they form a circle, its first member is the root.
+/// Follows the parents of a finding. If they form a circle, the member with the lowest position is the
+/// root.
 fn place(position: usize, parents: &[Option<Parent>]) -> Placement {
     let parent_of = |child: usize| parents.get(child).copied().flatten();
     let mut chain = vec![position];
     let mut root = position;
-    while let Some(Parent::Supersedes(parent) | Parent::Causes(parent)) = parent_of(root) {
+    while let Some(Parent::SupersededBy(parent) | Parent::CausedBy(parent)) = parent_of(root) {
         if let Some(start) = chain.iter().position(|earlier| *earlier == parent) {
             root = chain.iter().skip(start).copied().min().unwrap_or(parent);
             break;
@@ -177,7 +180,7 @@ fn place(position: usize, parents: &[Option<Parent>]) -> Placement {
     Placement {
         root,
         depth: chain.iter().take_while(|link| **link != root).count(),
-        is_superseded: matches!(parent_of(position), Some(Parent::Supersedes(_))),
+        is_superseded: matches!(parent_of(position), Some(Parent::SupersededBy(_))),
     }
 }
 
@@ -210,30 +213,23 @@ fn add_effect(root: &mut Finding, effect: Finding) {
     root.effects.add(added);
 }
 
-/// True if the finding has not been confirmed since something that it depends on was repaired.
-fn is_aftermath(finding: &Finding, history: &History) -> bool {
-    let Some(confirmed_at_ms) = finding.confirmed_at_ms else {
-        return false;
+/// Gives one key to findings that many nodes have in common. A finding that is muted by its own id
+/// keeps that id, so that its mute still applies.
+fn group_widespread(findings: &mut [Finding], mutes: Mutes<'_>) {
+    let group_of = |finding: &Finding| {
+        let key = finding.widespread_key.clone()?;
+        (!mutes.has_own_rule(finding)).then_some((finding.kind, key))
     };
-    let mut dependencies = finding.depends_on.iter();
-    dependencies.any(|dependency| history.was_repaired_since(dependency, confirmed_at_ms))
-}
-
-/// Gives one key to findings that many nodes have in common.
-fn group_widespread(findings: &mut [Finding]) {
     let mut nodes = SortedMap::<(ProblemKind, String), BTreeSet<String>>::new();
     for finding in findings.iter() {
-        if let Some(key) = &finding.widespread_key {
-            let group = nodes.entry((finding.kind, key.clone())).or_default();
-            group.insert(finding.subject.node.clone());
+        if let Some(group) = group_of(finding) {
+            let group_nodes = nodes.entry(group).or_default();
+            group_nodes.insert(finding.subject.node.clone());
         }
     }
+    nodes.retain(|_, group_nodes| group_nodes.len() >= WIDESPREAD_NODES_MIN);
     for finding in findings {
-        let Some(key) = finding.widespread_key.take() else {
-            continue;
-        };
-        let group = nodes.get(&(finding.kind, key.clone()));
-        if group.is_some_and(|group| group.len() >= WIDESPREAD_NODES_MIN) {
+        if let Some((_, key)) = group_of(finding).filter(|group| nodes.contains_key(group)) {
             finding.key = key;
         }
     }
@@ -254,7 +250,7 @@ fn merge_equal_ids(mut findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 fn merge(first: &mut Finding, other: Finding) {
-    first.severity = first.severity.min(other.severity);
+    first.severity = first.severity.worse_of(other.severity);
     first.note_time(other.since_ms);
     first.count = first.count.max(other.count);
     first.total = first.total.max(other.total);

@@ -26,7 +26,7 @@ mod unchecked;
 mod wording;
 
 use tribune_ordering::Order;
-use tribune_outcomes::{Cause, Failure};
+use tribune_outcomes::{Cause, Failure, Repair};
 use tribune_sorted::SortedMap;
 
 pub use self::access::{Audience, Viewer, visible_reports};
@@ -39,22 +39,26 @@ pub use self::own_failures::with_own_failures;
 use self::report::{
     Diagnosis, GapSubject, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason,
 };
-pub use self::rules::{RULES, Rule, failed_rollouts, next_clock_offset_s, notable_checks};
+pub use self::rules::{
+    DECIDING_SERVERS_MIN, RULES, Rule, failed_rollouts, next_clock_offset_s, notable_checks,
+};
 pub use self::wording::{command, describe_requests};
 
 /// The most problems of one kind, and of all kinds. The others are only counted.
 pub const PROBLEMS_OF_KIND_MAX: usize = 100;
 pub const PROBLEMS_MAX: usize = 500;
 
-/// Adds the next facts, and the problems that they show, to a server's history.
-pub fn observe(history: &mut History, facts: &Facts) {
+/// Adds the next facts, and the problems that they show, to a server's history. Returns the repairs
+/// that the server must share with the others before it answers from these facts.
+pub fn observe(history: &mut History, facts: &Facts) -> Vec<Repair> {
     history.observe_facts(facts);
     let catalog = rules::CatalogHealth::new(facts, Viewer::unlimited());
     history.observe_starts(facts, |group| catalog.has_usable(group));
     let findings = rules::apply(RULES, facts, history, Viewer::unlimited());
-    history.observe_repairs(&findings, facts.now_ms);
+    let repairs = history.observe_repairs(&findings, facts);
     let problems = fold::fold(findings, history, Mutes::of(facts));
     history.observe_problems(&problems, facts.now_ms);
+    repairs
 }
 
 /// Returns what is wrong, as far as a viewer may know. Call [`observe`] with these facts first.
@@ -105,7 +109,7 @@ pub fn diagnose_by(
         });
     let gaps = unchecked::find(facts, history, viewer);
     Diagnosis {
-        caveats: unchecked::caveats(facts, history),
+        caveats: unchecked::caveats(facts, history, viewer),
         ..Diagnosis::new(&facts.datacenter, problems, omitted.collect(), gaps)
     }
 }

@@ -5,7 +5,7 @@ use tribune_api::time::GoTime;
 use crate::access::Viewer;
 use crate::facts::{Facts, MuteRule};
 use crate::finding::Finding;
-use crate::report::Mute;
+use crate::report::{Mute, Severity};
 
 /// The operators' requests to mute problems, at one moment.
 #[derive(Clone, Copy, Default)]
@@ -26,16 +26,30 @@ impl<'a> Mutes<'a> {
         self.rules.is_empty()
     }
 
-    /// Returns the mute of the problem itself, or else that of its whole kind.
+    /// Returns the mute of the problem itself, or else that of the same problem on many nodes, or
+    /// else that of its whole kind.
     pub fn rule_for(self, problem: &Finding) -> Option<&'a MuteRule> {
         if self.is_empty() {
             return None;
         }
-        let in_force = |id: &str| {
-            let mut rules = self.rules.iter();
-            rules.find(|rule| rule.id == id && self.now_ms < rule.until_ms)
-        };
-        in_force(&problem.id()).or_else(|| in_force(problem.kind.name()))
+        self.rule_with_id(&problem.id(), problem)
+            .or_else(|| self.rule_with_id(&problem.widespread_id()?, problem))
+            .or_else(|| self.rule_with_id(problem.kind.name(), problem))
+    }
+
+    /// True if the problem is muted by its own id.
+    pub fn has_own_rule(self, problem: &Finding) -> bool {
+        !self.is_empty() && self.rule_with_id(&problem.id(), problem).is_some()
+    }
+
+    /// Ids have names in lower case, but an operator may type a name as it is registered.
+    fn rule_with_id(self, id: &str, problem: &Finding) -> Option<&'a MuteRule> {
+        let is_critical = problem.severity == Severity::Critical;
+        self.rules.iter().find(|rule| {
+            rule.id.eq_ignore_ascii_case(id)
+                && self.now_ms < rule.until_ms
+                && !(rule.is_for_warnings_only && is_critical)
+        })
     }
 }
 

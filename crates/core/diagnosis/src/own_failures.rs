@@ -26,8 +26,11 @@ pub fn with_own_failures(
     }
     let mut problems = diagnosis.problems;
     for finding in fold(findings, &History::default(), Mutes::default()) {
+        // The error of the connection is already a part of `no-servers`.
         let is_listed = finding.kind == ProblemKind::NoServers
-            || problems.iter().any(|listed| listed.error == finding.error);
+            || problems
+                .iter()
+                .any(|listed| !listed.error.is_empty() && listed.error == finding.error);
         if !is_listed && problems.len() < PROBLEMS_OF_KIND_MAX {
             problems.push(finding.into_problem(None));
         }

@@ -6,9 +6,10 @@ use tribune_ordering::Order;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::Resource;
 
-use crate::access::Viewer;
+use crate::access::{Viewer, visible_reports};
+use crate::balancers::is_only_unreported;
 use crate::facts::Facts;
-use crate::memory::History;
+use crate::memory::{History, age_ms};
 use crate::report::Area::{
     self, Backups, Calls, Certificates, Configuration, Copies, Datacenters, Disks, Nodes, Proxies,
     Releases, Servers, Services,
@@ -92,18 +93,39 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
     unchecked
 }
 
-/// Returns the gaps that an ordinary upgrade or election causes, and that must not page anybody.
-pub(crate) fn caveats(facts: &Facts, history: &History) -> Vec<Unchecked> {
-    match why_not_fetched(facts) {
-        Some(reason) if is_ordinary(reason, facts, history) => {
-            vec![Unchecked::new(
-                REPORTED_AREAS.to_vec(),
-                reason,
-                GapSubject::Reports,
-            )]
-        }
-        _ => Vec::new(),
+/// Returns the gaps that must not page anybody: those of an upgrade or an election, and balancers
+/// that work without the permission to report.
+pub(crate) fn caveats(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Unchecked> {
+    let mut caveats = Vec::new();
+    if let Some(reason) = why_not_fetched(facts)
+        && is_ordinary(reason, facts, history)
+    {
+        let areas = REPORTED_AREAS.to_vec();
+        caveats.push(Unchecked::new(areas, reason, GapSubject::Reports));
     }
+    if let Some(nodes) = nodes_that_refuse_reports(facts, viewer) {
+        let reason = UncheckedReason::ReportsRefused;
+        caveats.push(Unchecked::new(
+            vec![Services],
+            reason,
+            GapSubject::Nodes(&nodes),
+        ));
+    }
+    caveats
+}
+
+fn nodes_that_refuse_reports(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
+    let mut nodes = BTreeSet::new();
+    for known in visible_reports(&facts.outcomes.reports, viewer) {
+        let is_unreported = known.report.failing().any(|row| {
+            let last = row.last_failure.as_ref();
+            last.is_some_and(|last| is_only_unreported(&row.activity, &last.failure.cause))
+        });
+        if is_unreported && !known.is_silent {
+            nodes.insert(known.report.reporter.node.clone());
+        }
+    }
+    (!nodes.is_empty()).then(|| Names::first_of(&nodes).to_string())
 }
 
 fn add_reports(gaps: &mut Gaps<'_>, facts: &Facts, history: &History) {
@@ -134,7 +156,7 @@ fn why_not_fetched(facts: &Facts) -> Option<UncheckedReason> {
 fn is_ordinary(reason: UncheckedReason, facts: &Facts, history: &History) -> bool {
     let missed_since_ms = history.reports_missed_since_ms().unwrap_or(facts.now_ms);
     reason == UncheckedReason::OldServers
-        || facts.now_ms.abs_diff(missed_since_ms) < REPORTS_AGE_MS_MAX
+        || age_ms(missed_since_ms, facts.now_ms) < REPORTS_AGE_MS_MAX
 }
 
 fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {

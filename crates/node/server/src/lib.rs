@@ -30,8 +30,8 @@ mod shared_state;
 mod start;
 
 pub use self::calls::{
-    BackupRequest, CallSettings, DiagnosisState, NEW_LEADER_EVENT, await_current, keep_diagnosing,
-    node_accessor, trends_of,
+    BackupRequest, CLOCK_JUMP_EVENT, CallSettings, DiagnosisState, NEW_LEADER_EVENT, await_current,
+    keep_diagnosing, node_accessor, trends_of,
 };
 pub use self::client_agents::accepted::ClientConnections;
 pub use self::data_dir::{

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::age_ms;
 use crate::facts::Facts;
 
 /// Each server measures its offset at least every five seconds, and gossip must then spread it.
@@ -31,6 +32,6 @@ impl ClockOffsets {
     /// True if some servers may not have noticed the last change of a clock yet.
     pub fn are_changing(&self, now_ms: u64) -> bool {
         self.changed_at_ms
-            .is_some_and(|at_ms| now_ms.abs_diff(at_ms) < MEASURING_MS_MAX)
+            .is_some_and(|at_ms| age_ms(at_ms, now_ms) < MEASURING_MS_MAX)
     }
 }

@@ -9,6 +9,7 @@ use tribune_state::NodeName;
 use tribune_state::mesh_traffic::BAD_CALLS_MIN;
 use tribune_state::push::HeldReport;
 
+use super::age_ms;
 use crate::facts::{DeniedCalls, FailingCalls, LeaderFacts, ServerHealth, ServicePair};
 
 /// Nodes and proxies report at least every ten seconds while something is wrong.
@@ -71,12 +72,12 @@ struct KnownServers {
 impl KnownServers {
     fn complete(&mut self, reported: &mut [ServerHealth], now_ms: u64) {
         if std::mem::take(&mut self.has_new_leader) {
-            let is_recent = now_ms.abs_diff(self.last_at_ms) < HOLD_MS_MIN;
+            let is_recent = age_ms(self.last_at_ms, now_ms) < HOLD_MS_MIN;
             self.handed_over_at_ms = is_recent.then_some(now_ms);
         }
         if self
             .handed_over_at_ms
-            .is_some_and(|ms| now_ms.abs_diff(ms) < FIRST_ANSWER_MS_MAX)
+            .is_some_and(|ms| age_ms(ms, now_ms) < FIRST_ANSWER_MS_MAX)
         {
             for server in reported.iter_mut() {
                 if let Some(earlier) = self.last.iter().find(|it| it.name == server.name) {
@@ -125,10 +126,10 @@ impl<T: Trouble> Troubles<T> {
 
     fn complete(&mut self, reported: &mut Vec<T>, now_ms: u64) {
         self.inherited
-            .retain(|_, seen| now_ms.abs_diff(seen.at_ms) < seen.trouble.hold_ms());
+            .retain(|_, seen| age_ms(seen.at_ms, now_ms) < seen.trouble.hold_ms());
         for trouble in reported.iter_mut() {
             if let Some(earlier) = self.inherited.get_mut(&trouble.key()) {
-                trouble.continue_from(&earlier.trouble, now_ms.abs_diff(earlier.at_ms));
+                trouble.continue_from(&earlier.trouble, age_ms(earlier.at_ms, now_ms));
                 earlier.is_confirmed = true;
             }
         }
@@ -144,7 +145,7 @@ impl<T: Trouble> Troubles<T> {
             .filter(|earlier| !earlier.is_confirmed)
         {
             let mut trouble = earlier.trouble.clone();
-            trouble.continue_from(&earlier.trouble, now_ms.abs_diff(earlier.at_ms));
+            trouble.continue_from(&earlier.trouble, age_ms(earlier.at_ms, now_ms));
             reported.push(trouble);
         }
     }

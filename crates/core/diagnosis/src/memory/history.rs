@@ -1,21 +1,21 @@
 //! What a server remembers of earlier facts: since when each problem exists, and which causes have
 //! just ended. Their effects last a moment longer, and are not new problems.
 
-use tribune_sorted::{SortedMap, SortedSet};
+use tribune_outcomes::Repair;
+use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
 use tribune_state::catalog::CheckRow;
 
+use super::age_ms;
 use super::clock_offsets::ClockOffsets;
 use super::known_services::KnownServices;
+use super::repairs::Repairs;
 use super::server_states::{ServerStates, UnhealthyPeriod};
 use super::starting_services::{InstanceGroup, StartingServices};
 use super::unsteady_checks::UnsteadyChecks;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
 
-/// How long a repair is remembered. Requests count as failing for up to a minute after the last one
-/// has failed.
-const REPAIR_MS_MAX: u64 = 90_000;
 /// After a leader appears, it adds the other voters, and client agents connect and say so by
 /// gossip. That takes longer in a larger pool.
 const FORMING_MS_MIN: u64 = 6000;
@@ -31,8 +31,7 @@ pub struct History {
     led_since_ms: Option<u64>,
     /// Since when the reports of outcomes could not be fetched.
     reports_missed_since_ms: Option<u64>,
-    broken: SortedSet<Dependency>,
-    repaired_at_ms: SortedMap<Dependency, u64>,
+    repairs: Repairs,
     services: KnownServices,
     starts: StartingServices,
     checks: UnsteadyChecks,
@@ -40,13 +39,14 @@ pub struct History {
 }
 
 impl History {
-    /// Takes in the next facts. Times from a clock that was ahead are moved to the present.
+    /// Takes in the next facts.
     pub(crate) fn observe_facts(&mut self, facts: &Facts) {
         let now_ms = facts.now_ms;
         let has_leader = facts.leader.absence.is_none();
         if has_leader && self.led_since_ms.is_none() {
             // This also covers a server that has just started, and has not seen the leader missing.
-            self.repaired_at_ms.insert(Dependency::Leader, now_ms);
+            let elected_at_ms = now_ms.saturating_sub(facts.outcomes.leader_age_ms);
+            self.repairs.note(Dependency::Leader, elected_at_ms);
         }
         self.led_since_ms = has_leader.then(|| self.led_since_ms.unwrap_or(now_ms));
         let lacks_reports = facts.outcomes.not_fetched.is_some();
@@ -58,7 +58,7 @@ impl History {
         self.services.observe(&facts.view, now_ms);
     }
 
-    /// Notes which services are trying to start. `has_usable` must count all instances.
+    /// Notes which services are trying to start. `has_usable` must not be limited by a viewer.
     pub(crate) fn observe_starts(
         &mut self,
         facts: &Facts,
@@ -67,21 +67,11 @@ impl History {
         self.starts.observe(facts, has_usable);
     }
 
-    /// Notes what is no longer broken. `findings` must be those of all rules, before folding.
-    pub(crate) fn observe_repairs(&mut self, findings: &[Finding], now_ms: u64) {
-        let broken = findings.iter().flat_map(|finding| &finding.breaks);
-        let broken: SortedSet<Dependency> = broken.cloned().collect();
-        self.repaired_at_ms.retain(|dependency, at_ms| {
-            now_ms.abs_diff(*at_ms) < REPAIR_MS_MAX
-                && *at_ms <= now_ms
-                && !broken.contains(dependency)
-        });
-        for dependency in self.broken.iter() {
-            if !broken.contains(dependency) {
-                self.repaired_at_ms.insert(dependency.clone(), now_ms);
-            }
-        }
-        self.broken = broken;
+    /// Notes what is no longer broken, and returns the repairs that the other servers must learn
+    /// of. `findings` must be those of all rules, before folding.
+    pub(crate) fn observe_repairs(&mut self, findings: &[Finding], facts: &Facts) -> Vec<Repair> {
+        self.repairs
+            .observe(findings, &facts.outcomes.repairs, facts.now_ms)
     }
 
     /// Notes when each problem was first seen.
@@ -104,7 +94,7 @@ impl History {
         let more_ms = FORMING_MS_PER_AGENT.saturating_mul(agents);
         let forming_ms = FORMING_MS_MAX.min(FORMING_MS_MIN.saturating_add(more_ms));
         self.led_since_ms
-            .is_none_or(|since_ms| facts.now_ms.abs_diff(since_ms) < forming_ms)
+            .is_none_or(|since_ms| age_ms(since_ms, facts.now_ms) < forming_ms)
     }
 
     /// Returns `None` while the server is healthy.
@@ -116,10 +106,9 @@ impl History {
         self.reports_missed_since_ms
     }
 
-    /// True if `dependency` was broken a moment ago, and was not repaired before `time_ms`.
-    pub(crate) fn was_repaired_since(&self, dependency: &Dependency, time_ms: u64) -> bool {
-        let repaired_at_ms = self.repaired_at_ms.get(dependency);
-        repaired_at_ms.is_some_and(|at_ms| *at_ms >= time_ms)
+    /// True if the finding has not been confirmed since something that it depends on was repaired.
+    pub(crate) fn is_aftermath(&self, finding: &Finding) -> bool {
+        self.repairs.behind(finding).is_some()
     }
 
     /// True if it is too early to say which server's clock is wrong.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::{Index, ServiceName, View};
 
+use super::age_ms;
+
 /// How long a removed service is remembered.
 const REMOVED_MS_MAX: u64 = 24 * 3_600_000;
 /// Limits the memory, because some platforms register every job under a new name.
@@ -35,7 +37,7 @@ impl KnownServices {
         // If too many services were removed, remember them for a shorter time.
         let mut age_ms_max = REMOVED_MS_MAX;
         loop {
-            removed_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < age_ms_max);
+            removed_at_ms.retain(|_, at_ms| age_ms(*at_ms, now_ms) < age_ms_max);
             if removed_at_ms.len() <= REMOVED_SERVICES_MAX {
                 break;
             }

@@ -2,6 +2,7 @@
 
 use tribune_sorted::SortedMap;
 
+use super::age_ms;
 use crate::facts::{Facts, ServerHealth};
 
 /// An older list of the servers says nothing about them now. This bridges an election.
@@ -33,7 +34,7 @@ impl UnhealthyPeriod {
 impl ServerStates {
     pub fn observe(&mut self, facts: &Facts) {
         let now_ms = facts.now_ms;
-        if now_ms.abs_diff(self.listed_at_ms) > LIST_AGE_MS_MAX {
+        if age_ms(self.listed_at_ms, now_ms) > LIST_AGE_MS_MAX {
             self.periods.clear();
         }
         let Ok(servers) = &facts.leader.servers else {

@@ -6,6 +6,7 @@ use tribune_state::ServiceName;
 use tribune_state::catalog::ServiceRow;
 use tribune_state::paged_lists::is_sidecar;
 
+use super::age_ms;
 use crate::facts::Facts;
 use crate::rules::{failing_since_ms, has_never_passed};
 
@@ -31,7 +32,7 @@ impl StartingServices {
     pub fn observe(&mut self, facts: &Facts, has_usable: impl Fn(&InstanceGroup) -> bool) {
         let now_ms = facts.now_ms;
         self.starts
-            .retain(|_, start| now_ms.abs_diff(start.seen_at_ms) < PAUSE_MS_MAX);
+            .retain(|_, start| age_ms(start.seen_at_ms, now_ms) < PAUSE_MS_MAX);
         for check in facts.checks.iter().filter(|check| has_never_passed(check)) {
             if let Some(row) = facts.view.catalog().service(&check.node, &check.service_id) {
                 let since_ms = failing_since_ms(check).unwrap_or(now_ms);

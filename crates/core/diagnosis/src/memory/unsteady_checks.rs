@@ -1,4 +1,4 @@
-//! Tells a flapping check from that of an application which was restarted a few times.
+//! Distinguishes a flapping check from a few restarts of its application.
 //!
 //! Two restarts change a check four times, which is all that the catalog remembers. So a check
 //! whose failures were all as brief as a restart must go on changing before it counts as flapping.
@@ -8,6 +8,7 @@ use tribune_state::NodeName;
 use tribune_state::catalog::CheckRow;
 use tribune_state::ids::CheckId;
 
+use super::age_ms;
 use crate::facts::Facts;
 use crate::rules::{is_flapping, is_lasting_failure};
 
@@ -37,7 +38,7 @@ impl UnsteadyChecks {
         let now_ms = facts.now_ms;
         let catalog = facts.view.catalog();
         self.failed_at_ms.retain(|(node, id), at_ms| {
-            now_ms.abs_diff(*at_ms) < FAILURE_AGE_MS_MAX && catalog.check(node, id).is_some()
+            age_ms(*at_ms, now_ms) < FAILURE_AGE_MS_MAX && catalog.check(node, id).is_some()
         });
         let mut flapping = SortedMap::new();
         for check in facts.checks.iter() {

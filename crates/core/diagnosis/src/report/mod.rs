@@ -119,7 +119,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Problem {
-    /// The same for as long as the problem lasts, and on every server.
+    /// The same on every server. It changes only if problems of several nodes become one.
     #[serde(rename = "ID")]
     pub id: String,
     pub kind: ProblemKind,
@@ -294,6 +294,10 @@ impl Severity {
             Severity::Critical => "critical",
             Severity::Warning => "warning",
         }
+    }
+
+    pub(crate) fn worse_of(self, other: Severity) -> Severity {
+        self.min(other)
     }
 
     pub(crate) fn critical_if(is_critical: bool) -> Severity {

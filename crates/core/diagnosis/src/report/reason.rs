@@ -8,8 +8,8 @@ use tribune_state::mesh_traffic::FailureCause;
 
 use super::Names;
 
-/// A reason states only what is known. Its codes differ from those of [`Cause`], and a code of a
-/// later version is read as [`Cause::Unknown`].
+/// A reason states only what is known. No variant may share a code with [`Cause`], because
+/// `Observed` is untagged. A code of a later version is read as [`Cause::Unknown`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "Code",
@@ -96,11 +96,13 @@ pub enum Reason {
 
     // Requests.
     NotInCatalog,
-    /// A part finds no instance, although so many instances pass all their checks.
+    /// A part finds no instance, although `passing` instances pass all their checks.
     InstancesNotFound {
         passing: usize,
     },
     ReporterSilent,
+    /// The agent through which a `tribune lb` process reports has left the cluster.
+    AgentLeft,
     /// The counts cover the last minute. `attempts` is 0 if only another datacenter knows it.
     CallsFail {
         failure: CallFailure,
@@ -130,7 +132,7 @@ pub enum Reason {
     RowsDiffer {
         /// The number of differing rows in each copy.
         copies: Vec<NamedCount>,
-        /// True if the other datacenter, which copies from this one, has found the differences.
+        /// True if the other datacenter has found the differences, in its own copies.
         is_detected_there: bool,
         /// Why other changes are not copied either, if that is known to be the case.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,9 +159,13 @@ pub enum Reason {
         /// True if Consul has taken the data back, so that this cluster is no longer needed.
         may_stop: bool,
     },
+    /// This cluster was paused during a move back to Consul, whose servers do not run yet.
     Paused,
+    /// This cluster is withdrawn and has received no data, and no Consul server runs.
     NoData,
+    /// This cluster is withdrawn, and Consul's failed servers may have newer data.
     ConsulMayBeNewer,
+    /// This cluster is withdrawn although it has data, and no Consul server runs.
     WithdrawnWithData,
     /// Consul's servers run although this cluster is not in standby.
     ConsulCompetes {
@@ -172,11 +178,15 @@ pub enum Reason {
         own: Names,
         is_after_move: bool,
     },
+    /// These servers lack the setting `serve_consul_agents`.
     NotServing {
         servers: Names,
     },
+    /// Consul's servers have failed, and this cluster's mode does not let it replace them.
     NotToldToServe,
+    /// A Consul agent uses the streaming backend, which Tribune does not serve.
     Streaming,
+    /// A server has refused the certificate of a Consul agent, or refused to sign one.
     CertificateRefused,
 
     /// What the failing part has observed itself.

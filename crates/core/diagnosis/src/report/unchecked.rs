@@ -12,8 +12,8 @@ use crate::wording::gap;
 pub struct Unchecked {
     pub areas: Vec<Area>,
     pub reason: UncheckedReason,
-    /// The permission that is missing, the datacenter that was not asked, the nodes with an Envoy,
-    /// or [`Unchecked::REPORTS`].
+    /// The missing permission for `Permission`, the datacenter for `NotAsked`, and the nodes for
+    /// `NotReported` and `ReportsRefused`. Otherwise it is empty, or [`Unchecked::REPORTS`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub detail: String,
     /// All of that in one sentence.
@@ -124,6 +124,8 @@ pub enum UncheckedReason {
     NotReported,
     /// So much fails that the reports of agents and balancers have no room for all of it.
     TooManyFailures,
+    /// An agent refuses the reports of a `tribune lb` process.
+    ReportsRefused,
     /// A reason of a later version.
     #[serde(other)]
     Other,

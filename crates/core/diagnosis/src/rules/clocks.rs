@@ -19,12 +19,16 @@ use crate::finding::{Dependency, Finding};
 use crate::report::ProblemKind;
 
 /// The fewest servers that can outvote one wrong clock without the help of client agents.
-const DECIDING_SERVERS_MIN: usize = 3;
+pub const DECIDING_SERVERS_MIN: usize = 3;
+/// If a server's clock jumps, all client agents have reported an offset this long after the first
+/// one has measured it. Until then, the first to report would look like the wrong one.
+const ALL_REPORTS_MS_MAX: u64 = 8000;
 /// A smaller change of an offset comes from the measurement, and is not worth gossip.
 const CHANGE_S_MIN: u64 = 5;
 
 /// Returns the offset that a server announces next, or 0 if its clock agrees with the leader's.
-/// The leader has read `leader_s` while this server's clock went through `own_s`.
+/// `own_s` spans this server's clock from its request to the reply, and `leader_s` is the time in
+/// that reply.
 pub fn next_clock_offset_s(announced_s: i64, own_s: &RangeInclusive<i64>, leader_s: i64) -> i64 {
     let nearest_s = leader_s.max(*own_s.start()).min(*own_s.end());
     let offset_s = nearest_s.saturating_sub(leader_s);
@@ -57,6 +61,7 @@ pub(super) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     if servers.len() < DECIDING_SERVERS_MIN {
         offsets_s.extend(clients.iter().map(|client| reported_s(client).unwrap_or(0)));
     }
+    let may_clients_outvote = servers.len() < DECIDING_SERVERS_MIN && clients.len() > servers.len();
     let usual_s = usual_offset_s(&offsets_s);
 
     let mut findings = Vec::new();
@@ -68,7 +73,8 @@ pub(super) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         findings.extend(if_wrong(finding, server.clock_offset_s, usual_s));
     }
     for (offset_s, failing) in reported.values() {
-        let finding = failing.of_node(ProblemKind::ClockDiffers, evidence.facts.now_ms);
+        let mut finding = failing.of_node(ProblemKind::ClockDiffers, evidence.facts.now_ms);
+        finding.is_tentative = may_clients_outvote && failing.age_ms() < ALL_REPORTS_MS_MAX;
         // The error states the offset from the leader, whose own clock may be the wrong one.
         findings.extend(if_wrong(finding.with_error(""), *offset_s, usual_s));
     }
@@ -113,6 +119,7 @@ fn if_wrong(mut finding: Finding, offset_s: i64, usual_s: i64) -> Option<Finding
         .breaks
         .push(Dependency::clock_of(&finding.subject.node));
     if offset_s == 0 {
+        // This clock is wrong and agrees with the leader's, so that is wrong too.
         finding.breaks.push(Dependency::LeaderClock);
     }
     Some(finding.because(Cause::ClockOffset { seconds }))

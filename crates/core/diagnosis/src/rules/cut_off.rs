@@ -7,11 +7,12 @@ use tribune_state::acl::Resource;
 use super::Evidence;
 use crate::facts::{Facts, RunningAgent};
 use crate::finding::{Dependency, Finding};
+use crate::muting::Mutes;
 use crate::report::{ProblemKind, Reason, Severity};
 
 /// If at least this many client agents are cut off, they are taken to have a common cause. Only
 /// about twenty of them announce it, so there may be more.
-const WIDESPREAD_NODES_MIN: usize = 5;
+const CUT_OFF_NODES_MIN: usize = 5;
 
 /// Finds the client agents that say by gossip that they reach no server.
 pub(super) fn find_clients(evidence: &Evidence<'_>) -> Vec<Finding> {
@@ -28,14 +29,23 @@ pub(super) fn find_clients(evidence: &Evidence<'_>) -> Vec<Finding> {
         if !filter.shows(Resource::Node, &agent.name) {
             continue;
         }
-        findings.push(of_agent(agent).because(match cause {
+        let mut finding = of_agent(agent);
+        if *cause == Cause::CertificateInvalid {
+            finding.depends_on.push(Dependency::ServerCertificates);
+        }
+        findings.push(finding.because(match cause {
             Cause::Unknown | Cause::NoServers => Reason::GossipOnly,
             cause => Reason::Observed(cause.clone()),
         }));
     }
-    if findings.len() >= WIDESPREAD_NODES_MIN {
+    // A muted node keeps its own problem, so that its mute still applies.
+    let mutes = Mutes::of(evidence.facts);
+    let is_muted = |finding: &Finding| mutes.has_own_rule(finding);
+    let (muted, mut findings): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_muted);
+    if findings.len() >= CUT_OFF_NODES_MIN {
         make_one_problem(&mut findings);
     }
+    findings.extend(muted);
     findings
 }
 

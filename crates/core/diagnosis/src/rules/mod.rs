@@ -19,7 +19,7 @@ pub use self::catalog::notable_checks;
 pub(crate) use self::catalog::{
     CatalogHealth, failing_since_ms, has_never_passed, is_flapping, is_lasting_failure, of_check,
 };
-pub use self::clocks::next_clock_offset_s;
+pub use self::clocks::{DECIDING_SERVERS_MIN, next_clock_offset_s};
 pub use self::configuration::failed_rollouts;
 pub(crate) use self::evidence::Evidence;
 pub(crate) use self::outcomes::agents::of_cut_off_agent;

@@ -114,6 +114,7 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
         Reason::ReporterSilent => {
             "it has stopped reporting, without saying that it was shutting down".into()
         }
+        Reason::AgentLeft => "its agent has left the cluster, so it gets no updates".into(),
         Reason::CallsFail {
             failure,
             caller,
@@ -136,6 +137,7 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
             format!("{why}: {denied} calls from {caller} were denied in the last minute")
         }
 
+        // The error follows, so the node is enough.
         Reason::KeysRefused => node.clone(),
         Reason::BalancerError
         | Reason::TagsRefused
@@ -173,7 +175,9 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
         }
         Reason::ConsulServes { servers, .. } => living_servers(servers),
         Reason::Paused => {
-            format!("{NO_CONSUL}, and this cluster was paused, as it is in the gap of a way back")
+            format!(
+                "{NO_CONSUL}, and this cluster is paused, which is a step of `tribune migrate back`"
+            )
         }
         Reason::NoData => {
             format!("{WITHDRAWN}: {NO_CONSUL}, and this cluster has received no data")

@@ -16,9 +16,9 @@ pub fn command(problem: &Problem, remote: Option<&str>) -> Option<String> {
     let mut line = suggestion(problem)?;
     if let Some(datacenter) = remote {
         line = match line.scope {
-            Scope::AnyDatacenter => line.flag("datacenter", datacenter),
+            Scope::TakesDatacenterFlag => line.flag("datacenter", datacenter),
             Scope::OwnDatacenter => return None,
-            Scope::Everywhere => line,
+            Scope::NeedsNoFlag => line,
         };
     }
     line.quoted()
@@ -34,9 +34,9 @@ fn suggestion(problem: &Problem) -> Option<CommandLine> {
         prefix,
         ..
     } = &problem.subject;
-    let of_servers = |name| CommandLine::new(name, Scope::AnyDatacenter);
+    let of_servers = |name| CommandLine::new(name, Scope::TakesDatacenterFlag);
     let of_agent = |name| CommandLine::new(name, Scope::OwnDatacenter);
-    let there = |name| CommandLine::new(name, Scope::Everywhere).flag("datacenter", datacenter);
+    let there = |name| CommandLine::new(name, Scope::NeedsNoFlag).flag("datacenter", datacenter);
     let is_detected_there = matches!(
         problem.reason,
         Reason::RowsDiffer {
@@ -52,8 +52,9 @@ fn suggestion(problem: &Problem) -> Option<CommandLine> {
         DatacenterUnreachable | CopyFailing => of_servers("why datacenter").argument(datacenter),
         DatacenterNoLeader => there("status"),
         DatacenterNameShared | PrimaryDisputed | OldRootKept => {
-            CommandLine::new("operator datacenters", Scope::Everywhere)
+            CommandLine::new("operator datacenters", Scope::NeedsNoFlag)
         }
+        RequestsFailing if !datacenter.is_empty() => there("why service").argument(service),
         ServiceFailing | ServiceMissing | RequestsFailing => {
             of_servers("why service").argument(service)
         }
@@ -69,7 +70,8 @@ fn suggestion(problem: &Problem) -> Option<CommandLine> {
             .argument(caller)
             .argument(service),
         BalancerFailing | BalancerTags => of_agent("lb routes").flag("node", node),
-        TokenRefused => of_servers("acl report"),
+        TokenRefused if !service.is_empty() => of_servers("why service").argument(service),
+        TokenRefused if problem.part.is_none() => of_servers("acl report"),
         ConfigurationRefused => of_servers("kv applied").argument(prefix),
         RolloutFailed => of_servers("kv steps").argument(prefix),
         CopyDiffers if is_detected_there => there("operator copies"),
@@ -93,10 +95,10 @@ fn suggestion(problem: &Problem) -> Option<CommandLine> {
 #[derive(Clone, Copy)]
 enum Scope {
     /// The command asks the datacenter of its agent, or the one that `-datacenter` names.
-    AnyDatacenter,
+    TakesDatacenterFlag,
     OwnDatacenter,
     /// The command gives the same result in every datacenter.
-    Everywhere,
+    NeedsNoFlag,
 }
 
 struct CommandLine {

@@ -18,8 +18,11 @@ pub(crate) fn gap(areas: &[Area], reason: UncheckedReason, subject: GapSubject<'
         UncheckedReason::OldServers => "a server runs an older release; upgrade it".to_owned(),
         UncheckedReason::ServerBehind => "the server that answers lacks recent changes".to_owned(),
         UncheckedReason::NotAsked => format!("{detail} has not been asked yet"),
-        UncheckedReason::NotReported => format!("Envoy reports none, and runs on {detail}"),
-        UncheckedReason::TooManyFailures => "there is no room for all failures".to_owned(),
+        UncheckedReason::NotReported => format!("Envoy (on {detail}) does not report its calls"),
+        UncheckedReason::TooManyFailures => "there are too many failures to report".to_owned(),
+        UncheckedReason::ReportsRefused => {
+            format!("a load balancer on {detail} may not report its failures; its log says why")
+        }
         UncheckedReason::Other => String::new(),
     };
     if subject == GapSubject::Reports {

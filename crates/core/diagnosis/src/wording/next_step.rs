@@ -11,7 +11,7 @@ use crate::report::{CopyObstacle, MissingVoters, Problem, ProblemKind, Reason};
 pub(super) fn next_step(problem: &Problem) -> String {
     let node = &problem.subject.node;
     match &problem.reason {
-        Reason::Observed(cause) => remedy(cause, problem).unwrap_or_else(|| evidence(problem)),
+        Reason::Observed(cause) => remedy(cause, problem).unwrap_or_else(|| where_to_look(problem)),
 
         Reason::LeaderSilent | Reason::Electing => {
             "If this lasts, see which servers are alive, and read their logs.".into()
@@ -47,7 +47,9 @@ pub(super) fn next_step(problem: &Problem) -> String {
         }
         Reason::DiskUnwritable => format!("Make the data directory on {node} writable again."),
         Reason::TwoVoters | Reason::FewerVoters { .. } => {
-            "Add a server, or keep an odd number, set bootstrap_expect to it, and restart.".into()
+            "Add a server. If you removed servers on purpose, keep an odd number, lower \
+             bootstrap_expect to match, and restart the servers."
+                .into()
         }
         Reason::ServersDropped { .. } => "Start those servers with empty data directories, or add \
             new ones. If one server is enough, remove the others with tribune force-leave."
@@ -61,7 +63,7 @@ pub(super) fn next_step(problem: &Problem) -> String {
         Reason::AgentSilent { .. } => "Start its agent again. Only if the machine is gone for \
             good, remove the node with tribune force-leave."
             .into(),
-        Reason::GossipOnly => evidence(problem),
+        Reason::GossipOnly => where_to_look(problem),
         Reason::TokenRefused => {
             "Find the token. Replace it, or register again with a valid one.".into()
         }
@@ -96,6 +98,9 @@ pub(super) fn next_step(problem: &Problem) -> String {
             "See whether the process on {node} still runs, and read its log. If it is gone for \
              good, mute this problem."
         ),
+        Reason::AgentLeft => format!(
+            "Start the agent on {node} again. If the load balancer is gone too, mute this problem."
+        ),
         Reason::CallsFail { .. } => "Find the step at which the calls fail.".into(),
         Reason::CallsDenied { .. } => ALLOW_CALLS.into(),
 
@@ -113,7 +118,7 @@ pub(super) fn next_step(problem: &Problem) -> String {
         Reason::RemoteNoLeader => "The status of that datacenter says why it has no leader.".into(),
         Reason::NameShared => "Stop or rename all but one of them.".into(),
         Reason::PrimaryDisputed => {
-            "See which one each names, then finish the move or promote one.".into()
+            "See which primary each datacenter names, then finish the move or promote one.".into()
         }
         Reason::CopyError | Reason::CopyBehind => {
             "Find the step at which replication fails.".into()
@@ -168,7 +173,8 @@ pub(super) fn next_step(problem: &Problem) -> String {
         }
         Reason::Streaming => "Set use_streaming_backend = false on Consul's agents.".into(),
         Reason::CertificateRefused => {
-            "After a rebuild, restore the backup. Otherwise, find its name in the servers' logs."
+            "If the cluster was rebuilt, restore its backup. Otherwise, search the servers' logs \
+             for the node's name."
                 .into()
         }
     }
@@ -176,14 +182,14 @@ pub(super) fn next_step(problem: &Problem) -> String {
 
 const ALLOW_CALLS: &str =
     "Allow the calls with an intention, or remove the upstream from the caller.";
-const FINISH_MOVE: &str =
-    "If a move is under way, finish or undo it with tribune migrate run or back.";
+const FINISH_MOVE: &str = "If a move is under way, finish it with `tribune migrate run`, or undo \
+    it with `tribune migrate back`.";
 
 /// Returns `None` if the cause only describes how the attempt failed, and so shows no remedy.
 fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
     let machine = machine(problem);
     let remedy = match cause {
-        Cause::TokenNotFound { token } => replace_token(*token, &machine),
+        Cause::TokenNotFound { token } => replace_token(*token, &problem.subject.service, &machine),
         Cause::PermissionDenied { token } => {
             format!(
                 "Add the missing permission to {} on {machine}.",
@@ -199,6 +205,15 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
             "Make the application listen at the registered address and port, or correct them."
                 .into()
         }
+        Cause::ConnectionRefused if problem.kind == ProblemKind::CallsFailing => {
+            "Make the proxy or the application listen at the address in the error. A sidecar \
+             connects to its local_service_address, which is 127.0.0.1 by default."
+                .into()
+        }
+        Cause::CertificateInvalid => format!(
+            "Compare the clock on {machine} with those of the servers. If they agree, replace the \
+             certificate."
+        ),
         Cause::ErrorStatus { .. } => "The application's own log has the details.".into(),
         Cause::PortInUse => format!("Free the port on {machine}, or choose another."),
         Cause::PortBlocked => format!("Find what keeps connections from that port on {machine}."),
@@ -209,7 +224,7 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
         Cause::FileMissing => format!("Restore the file or the directory on {machine}."),
         Cause::FileForbidden => format!("Correct the owner or the mode of the file on {machine}."),
         Cause::ClockOffset { .. } => {
-            format!("Correct the clock on {machine}. Certificates and tokens are checked by it.")
+            format!("Correct the clock on {machine}. Certificates and tokens expire by it.")
         }
         Cause::NameTaken => "Give one of the two agents another node_name, and restart it.".into(),
         Cause::NodeRenamed { .. } => format!(
@@ -226,17 +241,27 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
         | Cause::TimedOut
         | Cause::ConnectionLost
         | Cause::TlsFailed
-        | Cause::CertificateInvalid
         | Cause::Unknown => return None,
     };
     Some(remedy)
 }
 
-fn replace_token(token: TokenUse, machine: &str) -> String {
+fn replace_token(token: TokenUse, service: &str, machine: &str) -> String {
     match token {
-        TokenUse::Agent => format!("Set a valid token in acl.tokens.agent on {machine}."),
-        TokenUse::Dns => format!("Set a valid token in acl.tokens.dns on {machine}."),
-        TokenUse::Registration => format!("Register it again on {machine}, with a valid token."),
+        TokenUse::Agent => format!(
+            "Create a token with `tribune acl token create -node-identity=NODE:DATACENTER`, and \
+             set it on {machine} with `tribune acl set-agent-token agent`."
+        ),
+        TokenUse::Dns => format!(
+            "Create a token with `tribune acl token create -templated-policy=builtin/dns`, and \
+             set it on {machine} with `tribune acl set-agent-token dns`."
+        ),
+        TokenUse::Registration if service.is_empty() => {
+            format!("Register the check again on {machine}, with a valid token.")
+        }
+        TokenUse::Registration => {
+            format!("Register {service} again on {machine}, with a valid token.")
+        }
         TokenUse::Balancer => format!("Give the load balancer on {machine} a valid token."),
         TokenUse::Proxy => format!("Restart the proxy on {machine} with a valid token."),
         TokenUse::Request => format!("Give the application that calls {machine} a valid token."),
@@ -245,7 +270,7 @@ fn replace_token(token: TokenUse, machine: &str) -> String {
 }
 
 /// Says where the details of a failure are.
-fn evidence(problem: &Problem) -> String {
+fn where_to_look(problem: &Problem) -> String {
     let process = match problem.part {
         Some(Part::Route | Part::BalancerUpdates) => "load balancer",
         Some(Part::MeshCalls) => "proxy",

@@ -72,6 +72,9 @@ pub(super) fn summary(problem: &Problem) -> String {
             problem.subject.activity
         ),
         ServiceMissing => format!("{service} is missing."),
+        RequestsFailing if !datacenter.is_empty() => {
+            format!("Requests for {service} in {datacenter} fail on {nodes}.")
+        }
         RequestsFailing if problem.part == Some(Part::Dns) => {
             format!("DNS lookups of {service} fail on {nodes}.")
         }
@@ -103,7 +106,7 @@ pub(super) fn summary(problem: &Problem) -> String {
         RolloutFailed => format!("The staged rollout of {prefix:?} has failed."),
         CopyFailing => format!("Copying from the datacenter {datacenter} does not keep up."),
         CopyDiffers if is_detected_there => {
-            format!("Some rows that {datacenter} copies from here differ from those here.")
+            format!("Some copied rows in {datacenter} differ from those here.")
         }
         CopyDiffers => format!("Some copied rows differ from those in {datacenter}."),
         CertificateExpiring => of_expiring(problem, &format!("A certificate of {nodes}")),
@@ -167,6 +170,7 @@ fn of_expiring(problem: &Problem, certificate: &str) -> String {
 fn of_balancer(problem: &Problem) -> String {
     let start = format!("A load balancer on {}", problem.nodes);
     match (problem.kind, problem.severity) {
+        _ if problem.part == Some(Part::ApiAccess) => format!("{start} has no usable token."),
         (BalancerCertificate, _) => of_balancer_certificate(problem),
         (BalancerTags, _) => format!("{start} refuses tags of {}.", problem.subject.service),
         (_, Severity::Critical) => format!("{start} cannot serve some or all of its routes."),

@@ -225,7 +225,7 @@ fn the_calls_of_envoy_are_not_checked() {
     assert_eq!(diagnosis.status, Verdict::Unknown);
     assert_eq!(
         diagnosis.unchecked[0].summary,
-        "calls: Envoy reports none, and runs on n2"
+        "calls: Envoy (on n2) does not report its calls"
     );
 }
 

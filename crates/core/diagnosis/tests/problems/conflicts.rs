@@ -6,7 +6,7 @@ use tribune_state::replication::{ConflictCounts, SourceRelation, UnsettledConfli
 use super::{START_MS, World};
 
 const HERE: &str = "warning: Some copied rows differ from those in west.";
-const THERE: &str = "warning: Some rows that west copies from here differ from those here.";
+const THERE: &str = "warning: Some copied rows in west differ from those here.";
 
 fn copy_of_west(subject: &str, count: usize, source: SourceRelation) -> CopyState {
     CopyState {

@@ -28,6 +28,7 @@ use tribune_diagnosis::{
     Audience, Handover, History, Terms, Viewer, diagnose, failed_rollouts, notable_checks,
 };
 use tribune_mesh_model::intention;
+use tribune_outcomes::Repair;
 use tribune_state::acl::{Access, AclSettings, NamedRules, Resolver, Resource, Rule, TokenRules};
 use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
 use tribune_state::cluster_settings::SystemCommand;
@@ -51,6 +52,8 @@ struct World {
     outcomes: OutcomeFacts,
     mutes: Vec<MuteRule>,
     history: History,
+    /// What the last diagnosis had to tell the other servers.
+    repairs_to_share: Vec<Repair>,
     term: u64,
     handover: Handover,
 }
@@ -79,6 +82,7 @@ impl World {
             outcomes: OutcomeFacts::default(),
             mutes: Vec::new(),
             history: History::default(),
+            repairs_to_share: Vec::new(),
             term: 1,
             handover: Handover::default(),
         };
@@ -201,7 +205,8 @@ impl World {
             outcomes: self.outcomes.clone(),
             mutes: self.mutes.clone(),
         };
-        tribune_diagnosis::observe(&mut self.history, &facts);
+        let repairs = tribune_diagnosis::observe(&mut self.history, &facts);
+        self.repairs_to_share = repairs;
         let diagnosis = diagnose(&facts, &self.history, viewer);
         order::assert_independent_of_order(&diagnosis, &facts, &self.history, viewer);
         let json = serde_json::to_string(&diagnosis).unwrap();

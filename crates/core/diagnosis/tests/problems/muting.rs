@@ -12,6 +12,7 @@ fn mute(world: &mut World, id: &str) {
         id: id.to_owned(),
         reason: "a ticket is open".to_owned(),
         until_ms: world.now_ms + 60_000,
+        is_for_warnings_only: false,
         by: "ann".to_owned(),
     });
 }
@@ -139,5 +140,34 @@ fn a_mute_silences_all_callers_of_a_retired_service() {
         .has_succeeded = true;
     world.fail_calls("web", "shop").cause = FailureCause::NoInstance;
     mute(&mut world, "service-missing/shop");
+    assert_eq!(world.diagnose().status, Verdict::Well);
+}
+
+#[test]
+fn the_mute_of_a_warning_does_not_hide_the_outage_that_follows() {
+    let mut world = World::formed();
+    world.set_instance("n1", "db", "critical");
+    world.set_instance("n2", "db", "passing");
+    mute(&mut world, "service-failing/DB");
+    world.mutes[0].is_for_warnings_only = true;
+    assert_eq!(world.diagnose().status, Verdict::Well);
+    world.set_instance("n2", "db", "critical");
+    assert_eq!(world.diagnose().status, Verdict::Critical);
+}
+
+#[test]
+fn a_mute_still_applies_when_more_or_fewer_nodes_have_the_problem() {
+    let mut world = World::formed();
+    for node in ["n1", "n2", "n3"] {
+        world.report(node, Part::Reload, "", Cause::InvalidConfiguration);
+    }
+    mute(&mut world, "agent-failing/n1/reload");
+    mute(&mut world, "agent-failing/n2/reload");
+    assert_eq!(unmuted_ids(&mut world), ["agent-failing/n3/reload"]);
+
+    world.mutes.clear();
+    mute(&mut world, "agent-failing/*/reload/invalid-configuration");
+    assert_eq!(world.diagnose().status, Verdict::Well);
+    world.outcomes.reports.pop();
     assert_eq!(world.diagnose().status, Verdict::Well);
 }

@@ -1,7 +1,7 @@
 //! Problems that agents and balancers report about their own requests and jobs.
 
 use tribune_diagnosis::report::{UncheckedReason, Verdict};
-use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::balancer::{BalancerState, REFUSED_REPORTS};
 use tribune_outcomes::{
     Activity, ActivityReport, Cause, Counts, Failing, Failure, KnownReport, LastFailure, Part,
     Report, Reporter, ReporterKind, TokenUse,
@@ -224,6 +224,183 @@ fn after_an_election_a_failure_counts_only_if_it_happens_again() {
 }
 
 #[test]
+fn a_server_that_has_missed_a_cause_does_not_report_its_aftermath() {
+    let token = TokenUse::Balancer;
+    let [mut witness, mut other] = [World::formed(), World::formed()];
+    for world in [&mut witness, &mut other] {
+        world.report("n1", Part::Route, "shop", Cause::TokenNotFound { token });
+    }
+    witness.report("n1", Part::BalancerUpdates, "", Cause::Unknown);
+    assert_eq!(witness.ids(), ["balancer-failing/n1/name"]);
+    assert_eq!(witness.repairs_to_share, []);
+    witness.outcomes.reports.pop();
+    witness.expect(&[]);
+
+    other.outcomes.repairs = witness.repairs_to_share;
+    other.expect(&[]);
+    assert_eq!(other.repairs_to_share, []);
+
+    // The requests fail again.
+    other.now_ms += 3000;
+    other.outcomes.repairs[0].age_ms += 3000;
+    assert_eq!(other.ids(), ["requests-failing/shop"]);
+}
+
+#[test]
+fn a_server_that_starts_under_an_old_leader_takes_nothing_for_aftermath() {
+    for (leader_age_ms, total) in [(0, 0), (60_000, 1)] {
+        let mut world = World::new();
+        world.outcomes.leader_age_ms = leader_age_ms;
+        world.report("n1", Part::Dns, "", Cause::TimedOut);
+        assert_eq!(world.diagnose().total, total);
+    }
+}
+
+/// A `tribune lb` has reported through the agent on n1, which has then left.
+fn world_with_a_balancer_without_its_agent() -> World {
+    let mut world = World::formed();
+    world.report("n1", Part::BalancerUpdates, "", Cause::ConnectionRefused);
+    let report = world.last_report();
+    report.reporter.kind = ReporterKind::Balancer;
+    report.balancers.push(BalancerState {
+        address: "name".to_owned(),
+        delays: vec!["cannot follow the catalog".to_owned()],
+        ..BalancerState::default()
+    });
+    world
+}
+
+#[test]
+fn a_balancer_whose_agent_has_left_is_a_warning_until_the_agent_is_back() {
+    let mut world = world_with_a_balancer_without_its_agent();
+    world.outcomes.reports[0].is_silent = true;
+    let summary = "warning: The load balancer at name on n1 has stopped reporting.";
+    assert_eq!(world.expect(&[summary]).reason, Reason::AgentLeft);
+
+    world.run_agents(&["n1"]);
+    world.expect(&[]);
+    world.now_ms += 11_000;
+    assert_eq!(world.diagnose().status, Verdict::Critical);
+}
+
+#[test]
+fn a_short_restart_of_its_agent_is_no_problem_of_a_balancer() {
+    let mut world = world_with_a_balancer_without_its_agent();
+    world.expect(&[]);
+    world.run_agents(&["n1"]);
+    world.expect(&[]);
+    world.now_ms += 4000;
+    world.expect(&[]);
+    world.now_ms += 6000;
+    assert_eq!(world.ids(), ["balancer-failing/n1/name"]);
+}
+
+#[test]
+fn a_balancer_that_may_not_report_is_a_caveat() {
+    let mut world = World::formed();
+    let refusals = world.report("n1", Part::ApiAccess, "", Cause::Unknown);
+    refusals.activity.name = REFUSED_REPORTS.to_owned();
+    let diagnosis = world.diagnose();
+    assert_eq!(diagnosis.status, Verdict::Well);
+    assert_eq!(
+        diagnosis.caveats[0].summary,
+        "services: a load balancer on n1 may not report its failures; its log says why"
+    );
+}
+
+#[test]
+fn the_first_client_agent_to_notice_the_jump_of_a_single_server_is_not_blamed() {
+    let mut world = World::formed();
+    world.run_agents(&["s1", "n1", "n2"]);
+    world.report("n1", Part::Clock, "", Cause::ClockOffset { seconds: -300 });
+    world.expect(&[]);
+    world.outcomes.reports[0].age_ms = 2000;
+    assert_eq!(world.ids(), ["clock-differs/n1"]);
+}
+
+#[test]
+fn a_balancer_without_a_usable_token_explains_its_other_refused_requests() {
+    let mut world = World::formed();
+    world.report("n1", Part::ApiAccess, "", Cause::Unknown);
+    let token = TokenUse::Balancer;
+    let refusals = world.report("n1", Part::ApiAccess, "", Cause::PermissionDenied { token });
+    refusals.activity.name = REFUSED_REPORTS.to_owned();
+    world.expect(&["warning: A load balancer on n1 has no usable token."]);
+}
+
+#[test]
+fn the_failures_of_a_node_that_lack_the_same_thing_are_one_problem() {
+    let mut world = World::formed();
+    for part in [Part::Checks, Part::Listener, Part::Disk, Part::ApiAccess] {
+        world.report("n1", part, "", Cause::TooManyOpenFiles);
+    }
+    let token = TokenUse::Agent;
+    for part in [Part::Certificate, Part::AntiEntropy] {
+        world.report("n2", part, "", Cause::TokenNotFound { token });
+    }
+    world.report("n2", Part::Dns, "web", Cause::TokenNotFound { token });
+    assert_eq!(
+        world.ids(),
+        ["token-refused/n2", "agent-failing/n1/listener"]
+    );
+}
+
+#[test]
+fn a_check_that_cannot_run_is_a_problem_of_its_service() {
+    let mut world = World::formed();
+    world.set_instance("n1", "web", "critical");
+    world.report("n1", Part::Checks, "web", Cause::FileMissing);
+    assert_eq!(world.ids(), ["service-failing/web"]);
+}
+
+#[test]
+fn the_refused_token_of_a_service_names_that_service() {
+    let mut world = World::formed();
+    let token = TokenUse::Registration;
+    world.report(
+        "n1",
+        Part::AntiEntropy,
+        "web",
+        Cause::TokenNotFound { token },
+    );
+    let problem = world.diagnose().problems.remove(0);
+    assert_eq!(problem.affected.names, ["web"]);
+    assert_eq!(problem.command, "tribune why service web");
+}
+
+#[test]
+fn the_expired_certificate_of_a_server_explains_the_agents_that_it_cuts_off() {
+    let mut world = World::formed();
+    world.run_agents(&["s1", "n1"]);
+    world.agents[1].cut_off = Some(Cause::CertificateInvalid);
+    assert!(world.diagnose().problems[0].next_step.contains("clock"));
+    world.agents[0].certificate_end = Some("2025-12-31".to_owned());
+    assert_eq!(world.ids(), ["certificate-expiring/2025-12-31"]);
+}
+
+#[test]
+fn calls_are_counted_at_the_caller_and_explained_at_the_destination() {
+    let mut world = World::formed();
+    world.set_with_sidecar("n2", "db", "passing");
+    world.report("n1", Part::MeshCalls, "db", Cause::ConnectionLost);
+    let inbound = world.report("n2", Part::MeshCalls, "db", Cause::ConnectionRefused);
+    inbound.activity.is_inbound = true;
+    let problem = world.expect(&["critical: Calls to db fail."]);
+    assert_eq!((problem.attempts, problem.failures), (10, 10));
+    assert_eq!(problem.reason, Reason::Observed(Cause::ConnectionRefused));
+}
+
+#[test]
+fn a_service_of_another_datacenter_is_not_looked_up_in_this_catalog() {
+    let mut world = World::formed();
+    let remote = world.report("n1", Part::Route, "shop", Cause::NoInstance);
+    remote.activity.datacenter = "west".to_owned();
+    let problem = world.expect(&["critical: Requests for shop in west fail on n1."]);
+    assert_eq!(problem.id, "requests-failing/shop@west");
+    assert_eq!(problem.command, "tribune why service -datacenter=west shop");
+}
+
+#[test]
 fn a_failure_gets_the_existing_kind_that_has_its_meaning() {
     let token = TokenUse::Agent;
     for (part, cause, id, status) in [
@@ -293,10 +470,9 @@ fn a_report_and_a_tag_about_one_token_are_one_problem_with_the_observed_cause() 
     let token = TokenUse::Agent;
     world.report("n1", Part::AntiEntropy, "", Cause::TokenNotFound { token });
     let problem = world.expect(&["critical: The catalog may be wrong about the node n1."]);
-    assert_eq!(
-        problem.next_step,
-        "Set a valid token in acl.tokens.agent on n1."
-    );
+    let step = "set it on n1 with `tribune acl set-agent-token agent`.";
+    assert!(problem.next_step.ends_with(step), "{problem:?}");
+    assert_eq!(problem.command, "");
 }
 
 #[test]
@@ -354,13 +530,14 @@ fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
         ..check("db:1", "passing")
     };
     world.register("n1", Some(sidecar("db")), noted);
+    let of_note = world.diagnose().problems.remove(0);
+    assert_eq!(of_note.reason, Reason::Observed(Cause::ProcessHangs));
     let activity = world.report("n1", Part::ProxyUpdates, "db", Cause::ProcessHangs);
     activity.activity.name = "db-sidecar-proxy".to_owned();
     let summary = "critical: db: 1 of 1 instance has a proxy that hangs or cannot open a port.";
-    assert_eq!(
-        world.expect(&[summary]).reason,
-        Reason::Observed(Cause::ProcessHangs)
-    );
+    let problem = world.expect(&[summary]);
+    assert_eq!(problem.reason, Reason::Observed(Cause::ProcessHangs));
+    assert_eq!(problem.error, "raw error");
 }
 
 #[test]
@@ -496,7 +673,7 @@ fn the_sentence_of_a_gap_names_its_subject() {
             ],
             [
                 "reports",
-                "the reports of agents and balancers: there is no room for all failures"
+                "the reports of agents and balancers: there are too many failures to report"
             ],
         ]
     );

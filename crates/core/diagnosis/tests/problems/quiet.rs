@@ -249,3 +249,28 @@ fn four_changes_are_flapping_if_one_failure_has_lasted() {
     restart_web(&mut world, 2000);
     world.expect(&["warning: The check web on n1 is flapping."]);
 }
+
+#[test]
+fn a_check_that_has_not_run_since_its_agent_restarted_has_not_failed() {
+    for (kind, total_at_once) in [("http", 0), ("ttl", 1), ("script", 1)] {
+        let mut world = World::formed();
+        for (status, output) in [("passing", "fine"), ("critical", "")] {
+            let check = agent_check("web", kind, status, output);
+            world.register("n1", Some(instance("web")), check);
+        }
+        assert_eq!(world.diagnose().total, total_at_once, "{kind}");
+        world.now_ms += 15_000;
+        world.expect(&["critical: web has no healthy instance."]);
+    }
+}
+
+#[test]
+fn a_new_instance_may_take_minutes_to_start_while_another_serves() {
+    let mut world = World::formed();
+    set_web(&mut world, "n1", "passing", "ok");
+    set_web(&mut world, "n2", "critical", "connection refused");
+    world.now_ms += 299_000;
+    world.expect(&[]);
+    world.now_ms += 1000;
+    world.expect(&["warning: web: 1 of 2 instances does not pass."]);
+}

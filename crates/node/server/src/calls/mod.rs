@@ -41,6 +41,7 @@ use tribune_state::level::LEVEL_MESH;
 use tribune_state::mesh_ca::{CaRoot, ConnectCommand, LeafKind, ROOTS_MAX, Trust};
 use tribune_state::{Caller, Command, NodeName, Outcome, Permissions, query};
 
+pub use self::diagnosis::clock_jumps::CLOCK_JUMP_EVENT;
 pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};

@@ -1,5 +1,5 @@
-//! Alias checks repeat the status of another service or node. A service that fails only by one is
-//! an effect of that problem. `instances` deals with the aliases of sidecars.
+//! Alias checks repeat the status of another service or node. A service that fails only because of
+//! an alias check is an effect of that problem. `instances` deals with the aliases of sidecars.
 
 use tribune_api::messages::alias_failing;
 use tribune_sorted::SortedMap;

@@ -79,7 +79,7 @@ impl<'a> Symptom<'a> {
         })
     }
 
-    fn is_echo(&self) -> bool {
+    fn is_alias(&self) -> bool {
         self.check.kind == ALIAS
     }
 
@@ -125,12 +125,15 @@ fn is_settling(check: &CheckRow, row: &ServiceRow, evidence: &Evidence<'_>) -> b
         return settling::may_be_restart_of_sidecar(check, now_ms);
     }
     // The loss of the last instance is reported at once.
-    settling::may_be_restart(check, now_ms) && catalog.instances(&row.service).usable > 0
+    let may_pass_soon =
+        settling::may_be_restart(check, now_ms) || settling::is_starting_as_spare(check, now_ms);
+    may_pass_soon && catalog.instances(&row.service).usable > 0
 }
 
 /// True if the check changes more often than restarts would explain.
 fn flaps(check: &CheckRow, evidence: &Evidence<'_>) -> bool {
-    let may_be_restarts = settling::is_probe(check) && evidence.history.may_be_restarts(check);
+    let may_be_restarts =
+        settling::is_active_check(check) && evidence.history.may_be_restarts(check);
     is_flapping(check, evidence.facts.now_ms) && !may_be_restarts
 }
 
@@ -161,9 +164,9 @@ fn served_instance(row: &ServiceRow) -> String {
 
 /// Returns the symptoms of one instance that do not follow from its others.
 fn independent_symptoms(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
-    let is_origin = |symptom: &Symptom<'_>| is_failing(symptom.check) && !symptom.is_echo();
+    let is_origin = |symptom: &Symptom<'_>| is_failing(symptom.check) && !symptom.is_alias();
     if symptoms.iter().any(is_origin) {
-        symptoms.retain(|symptom| !(symptom.is_echo() && symptom.is_of_sidecar));
+        symptoms.retain(|symptom| !(symptom.is_alias() && symptom.is_of_sidecar));
     }
     if symptoms.iter().any(Symptom::is_failure) {
         symptoms.retain(|symptom| symptom.kind != ProblemKind::CheckFlapping);

@@ -105,7 +105,8 @@ fn describe_loss(finding: &mut Finding, node: NodeName, facts: &Facts) {
     finding.reason = Reason::AgentSilent {
         is_catalog_frozen: is_in_standby || facts.consul.could_elect,
     };
-    // A missing majority names its lost servers. Their nodes stay listed if services ran on them.
+    // If the majority is lost, `no-leader` already names this server. It is a separate problem only
+    // if services ran on it.
     let is_server = facts
         .view
         .servers()

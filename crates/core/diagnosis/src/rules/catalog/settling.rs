@@ -8,9 +8,12 @@ use tribune_api::duration;
 use tribune_state::catalog::CheckRow;
 
 use super::{ALIAS, failing_since_ms, is_critical, is_failing};
+use crate::memory::age_ms;
 
 /// How long a new check may take to pass. An agent runs it first within eight seconds.
 const FIRST_PASS_MS_MAX: u64 = 15_000;
+/// The same for a new instance while others serve, so that a slow start harms nobody.
+const SPARE_FIRST_PASS_MS_MAX: u64 = 300_000;
 /// How long an application or a sidecar may take to restart.
 const RESTART_MS_MAX: u64 = 5000;
 /// A check notices the end of a restart only at its next run. This limits the wait for that.
@@ -18,22 +21,41 @@ const INTERVAL_MS_MAX: u64 = 10_000;
 
 /// The type of a check whose result the application sends itself.
 const TTL: &str = "ttl";
+/// The types of checks that can fail without any output. For all others, the agent writes one.
+const KINDS_WITHOUT_OWN_OUTPUT: [&str; 3] = [TTL, "script", "docker"];
 
-/// True if an agent has registered the check, and it has been silently critical ever since.
+/// True if an agent has registered the check, and it has always been critical, with no output.
 pub(super) fn has_no_result(check: &CheckRow) -> bool {
     is_run_by_agent(check) && has_never_passed(check) && check.output.is_empty()
 }
 
-/// True for a new check that may still pass in time.
+/// True for a check that is new, or was registered again, and may still pass in time.
 pub(super) fn is_starting(check: &CheckRow, now_ms: u64) -> bool {
-    let may_be_early = has_no_result(check) || is_probe(check);
-    may_be_early && has_never_passed(check) && began_within(check, FIRST_PASS_MS_MAX, now_ms)
+    (is_new(check) || awaits_first_run(check)) && began_within(check, FIRST_PASS_MS_MAX, now_ms)
+}
+
+/// True for a new check that may still pass in time, if its service has other usable instances.
+pub(super) fn is_starting_as_spare(check: &CheckRow, now_ms: u64) -> bool {
+    is_new(check) && began_within(check, SPARE_FIRST_PASS_MS_MAX, now_ms)
+}
+
+/// True if the check has never passed, and the application has not said itself that it fails.
+fn is_new(check: &CheckRow) -> bool {
+    has_never_passed(check) && (has_no_result(check) || is_active_check(check))
+}
+
+/// True if the check has not run since it was registered again, as after a restart of its agent.
+fn awaits_first_run(check: &CheckRow) -> bool {
+    is_run_by_agent(check)
+        && is_critical(check)
+        && check.output.is_empty()
+        && !KINDS_WITHOUT_OWN_OUTPUT.contains(&check.kind.as_str())
 }
 
 /// True if a service that has waited for a usable instance since `since_ms` may wait longer. It
 /// gets the same time as one check, however often its instances are replaced.
 pub(super) fn may_still_start(since_ms: u64, now_ms: u64) -> bool {
-    now_ms.abs_diff(since_ms) < FIRST_PASS_MS_MAX
+    age_ms(since_ms, now_ms) < FIRST_PASS_MS_MAX
 }
 
 /// True if a check of an application has failed for no longer than a restart would explain.
@@ -41,7 +63,7 @@ pub(super) fn may_be_restart(check: &CheckRow, now_ms: u64) -> bool {
     let interval_ns = duration::parse(&check.interval).unwrap_or_default();
     let interval_ms = u64::try_from(interval_ns / 1_000_000).unwrap_or_default();
     let wait_ms = RESTART_MS_MAX + interval_ms.min(INTERVAL_MS_MAX);
-    is_probe(check) && is_critical(check) && began_within(check, wait_ms, now_ms)
+    is_active_check(check) && is_critical(check) && began_within(check, wait_ms, now_ms)
 }
 
 /// True if a check of a sidecar has failed for no longer than a restart would explain. The agent
@@ -61,7 +83,7 @@ fn is_run_by_agent(check: &CheckRow) -> bool {
 }
 
 /// True if the agent tests the application, which may not be ready for that.
-pub(super) fn is_probe(check: &CheckRow) -> bool {
+pub(super) fn is_active_check(check: &CheckRow) -> bool {
     is_run_by_agent(check) && check.kind != TTL && check.kind != ALIAS
 }
 
@@ -70,5 +92,5 @@ pub(crate) fn has_never_passed(check: &CheckRow) -> bool {
 }
 
 fn began_within(check: &CheckRow, age_ms_max: u64, now_ms: u64) -> bool {
-    failing_since_ms(check).is_some_and(|since_ms| now_ms.abs_diff(since_ms) < age_ms_max)
+    failing_since_ms(check).is_some_and(|since_ms| age_ms(since_ms, now_ms) < age_ms_max)
 }

@@ -66,7 +66,8 @@ fn of_own_copies(source: &str, copies: &[CopyState]) -> Option<Finding> {
     }))
 }
 
-/// Reports the conflicts that another datacenter has found in its copies of this one.
+/// Reports the conflicts that another datacenter has found in its copies of this one, or in its
+/// copies of what both take from the primary.
 fn of_remote_copies(remote: &RemoteConflicts) -> Option<Finding> {
     let are_revocations_late = remote
         .revocations_since_ms

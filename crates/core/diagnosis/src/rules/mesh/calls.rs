@@ -1,5 +1,5 @@
 //! Calls in the mesh that fail, as the leader counts them. They are a problem of their own only if
-//! nothing else explains them, and then one for the service at the end of a chain of failing calls.
+//! nothing else explains them. In a chain of failing calls, only the last service is reported.
 
 use tribune_mesh_model::traffic::cause_over_tcp;
 use tribune_outcomes::Counts;
@@ -9,7 +9,7 @@ use tribune_state::mesh_traffic::FailureCause;
 
 use crate::access::CallEnds;
 use crate::facts::{Facts, FailingCalls};
-use crate::finding::{Dependency, Escalation, Finding};
+use crate::finding::{Dependency, Escalation, Finding, service_key};
 use crate::report::{ProblemKind, Reason};
 use crate::rules::Evidence;
 use crate::shorten::cut_name;
@@ -45,11 +45,7 @@ fn true_cause(pair: &FailingCalls, facts: &Facts) -> Option<FailureCause> {
 fn of_pair(pair: &FailingCalls, cause: FailureCause, facts: &Facts) -> Finding {
     let service = ServiceName::from(pair.destination.as_str()).folded();
     let is_local = pair.datacenter.is_empty();
-    let key = if is_local {
-        service.to_string()
-    } else {
-        format!("{service}@{}", pair.datacenter)
-    };
+    let key = service_key(&service, &pair.datacenter);
     let reason = Reason::CallsFail {
         failure: cause.into(),
         caller: cut_name(&pair.source),
@@ -75,7 +71,7 @@ fn of_pair(pair: &FailingCalls, cause: FailureCause, facts: &Facts) -> Finding {
         let source = ServiceName::from(pair.source.as_str()).folded();
         finding.breaks.push(Dependency::CallsFrom(source));
     }
-    // A problem also ends when its instances are removed, which repairs nothing.
+    // Removing the last instance ends its problem, but is no repair. So this is no aftermath.
     let is_gone = is_local && facts.view.catalog().instances(&service).next().is_none();
     if !is_gone {
         let lingers_from_ms = facts.now_ms.saturating_sub(LINGER_MS_MAX);

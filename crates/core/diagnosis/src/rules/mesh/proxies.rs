@@ -104,6 +104,10 @@ fn noted<'a>(catalog: &CatalogHealth<'a>) -> Vec<Trouble<'a>> {
         let mut finding =
             of_check(fault.kind(), "", check, catalog.now_ms).because(Reason::ProxyNote);
         note.clone_into(&mut finding.output);
+        if fault == ProxyFault::Hangs {
+            let error = format!("{} on {}: {note}", proxy.id, proxy.node);
+            finding = finding.because(Cause::ProcessHangs).with_error(&error);
+        }
         troubles.push(Trouble {
             proxy,
             fault,
@@ -125,12 +129,12 @@ fn of_service(troubles: Vec<Trouble<'_>>, catalog: &CatalogHealth<'_>) -> Vec<Fi
         catalog.instances(service)
     };
     let count = troubles.len();
-    // Their checks pass, so callers still use them.
+    // Callers still use the proxies whose checks pass.
     let in_use = troubles
         .iter()
         .filter(|trouble| catalog.is_usable(trouble.proxy))
         .count();
-    let is_none_left = in_use > 0 && in_use >= proxies.usable;
+    let are_all_in_use_faulty = in_use > 0 && in_use >= proxies.usable;
     let all_hang = troubles
         .iter()
         .all(|trouble| trouble.fault == ProxyFault::Hangs);
@@ -147,13 +151,14 @@ fn of_service(troubles: Vec<Trouble<'_>>, catalog: &CatalogHealth<'_>) -> Vec<Fi
         finding.nodes.insert(proxy.node.to_string());
         finding.count = count;
         finding.total = proxies.total.max(count);
-        finding.severity = Severity::critical_if(is_none_left && fault != ProxyFault::Outdated);
+        finding.severity =
+            Severity::critical_if(are_all_in_use_faulty && fault != ProxyFault::Outdated);
         if fault == ProxyFault::Hangs {
             finding
                 .breaks
                 .push(Dependency::EveryInstance(service.folded()));
         }
-        if is_none_left && all_hang {
+        if are_all_in_use_faulty && all_hang {
             finding.breaks.push(Dependency::AnyProxy(service.folded()));
         }
         findings.push(finding);

@@ -1,13 +1,14 @@
 //! The failing jobs of agents and balancers, and failing requests that are not for one service.
 //!
-//! A failure gets an existing kind if one has its meaning. Any other, including that of a part from
-//! a later version, is `agent-failing`.
+//! A failure gets a specific kind where one fits. Any other, including that of a part from a later
+//! version, is `agent-failing`.
 
 use serde::Serialize;
 use tribune_outcomes::{Cause, KnownReport, Part, ReporterKind};
 
 use super::requests::is_for_service;
 use super::{FailingActivity, failing_activities, failing_in};
+use crate::balancers::{counts_refused_reports, is_only_unreported};
 use crate::finding::{Dependency, Escalation, Finding, node_key};
 use crate::report::{ProblemKind, Severity};
 use crate::rules::Evidence;
@@ -20,7 +21,7 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
         let has_own_rule = is_for_service(&failing)
             || reported_offset_s(&failing).is_some()
             || proxy_of(&failing, &evidence.catalog).is_some();
-        if has_own_rule {
+        if has_own_rule || is_only_unreported(failing.activity, failing.cause()) {
             continue;
         }
         let mut finding = of_activity(&failing, evidence.facts.now_ms);
@@ -28,6 +29,11 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
             // A balancer also describes the certificate in its state, with the date of expiry.
             let name = failing.activity.name.clone();
             finding.depends_on.push(Dependency::Certificate(name));
+        }
+        // The worst of the failures with this cause stands for all of them. A check that cannot run
+        // must not, because it becomes a part of its service's problem.
+        if failing.activity.part != Part::Checks {
+            finding.breaks.extend(failing.shared_cause());
         }
         finding.severity = severity(&failing);
         if !failing.activity.part.is_job() && finding.severity == Severity::Critical {
@@ -42,7 +48,9 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
 /// Requests for a service are left out, because judging them needs the catalog.
 pub(crate) fn of_cut_off_agent(own: &KnownReport, now_ms: u64) -> Vec<Finding> {
     let is_wanted = |failing: &FailingActivity<'_>| {
-        failing.activity.part != Part::ServerConnection && !is_for_service(failing)
+        failing.activity.part != Part::ServerConnection
+            && !is_for_service(failing)
+            && !counts_refused_reports(failing.activity)
     };
     let finding = |failing| Finding {
         severity: severity(&failing),
@@ -55,10 +63,20 @@ fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     let node = failing.node();
     let name = &failing.activity.name;
     match (failing.activity.part, failing.cause()) {
-        (Part::AntiEntropy, Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }) => {
-            failing.of_node(ProblemKind::TokenRefused, now_ms)
+        (Part::AntiEntropy, cause) if cause.is_denial() => {
+            let mut finding = failing.of_node(ProblemKind::TokenRefused, now_ms);
+            finding.effects = finding.as_effect.clone();
+            finding
         }
-        (Part::Disk, _) => {
+        _ if counts_refused_reports(failing.activity) => {
+            let key = format!("{node}/token");
+            let mut finding = failing.finding(ProblemKind::BalancerFailing, &key, now_ms);
+            // The balancer's other requests are refused too.
+            let refusals = (ProblemKind::AgentFailing, key_of(node, Part::ApiAccess));
+            finding.supersedes.push(refusals);
+            finding
+        }
+        (Part::Disk, cause) if *cause != Cause::TooManyOpenFiles => {
             let mut finding = failing.of_node(ProblemKind::DiskFailing, now_ms);
             finding.breaks.push(Dependency::disk_of(node));
             finding
@@ -82,7 +100,7 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     let node = failing.node();
     let part = failing.activity.part;
     let part_name = json_name(&part);
-    let key = format!("{}/{part_name}", node_key(node));
+    let key = key_of(node, part);
     let mut finding = failing.finding(ProblemKind::AgentFailing, &key, now_ms);
     // The star cannot be confused with a node, because a valid node name has none.
     let cause_name = json_name(failing.cause());
@@ -91,6 +109,10 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
         finding.breaks.push(Dependency::agent_of(node));
     }
     finding
+}
+
+fn key_of(node: &str, part: Part) -> String {
+    format!("{}/{}", node_key(node), json_name(&part))
 }
 
 fn severity(failing: &FailingActivity<'_>) -> Severity {

@@ -4,17 +4,20 @@
 //! points to it, and a failure without a known cause is still a problem.
 //!
 //! Invariant: every current failure that a viewer may see leads to a finding, here or in the rules
-//! for clocks and proxies. The only exceptions are named in `requests`.
+//! for clocks and proxies. The exceptions are lookups of names that never existed, denied calls,
+//! and refused reports of balancers, which are a caveat.
 
 pub(super) mod agents;
 pub(super) mod requests;
 pub(super) mod silence;
 
 use tribune_outcomes::{
-    Activity, Cause, Counts, Failing, KnownReport, LastFailure, Part, Reporter,
+    Activity, Cause, Failing, KnownReport, LastFailure, Part, Reporter, ReporterKind, TokenUse,
 };
+use tribune_state::{NodeName, ServiceName};
 
 use super::Evidence;
+use crate::balancers::BALANCER_RETRY_MS_MAX;
 use crate::finding::{Dependency, Finding, node_key};
 use crate::report::{ProblemKind, Severity};
 
@@ -42,6 +45,11 @@ impl<'a> FailingActivity<'a> {
             .map_or(&Cause::Unknown, |last| &last.failure.cause)
     }
 
+    /// Returns how long the activity has been failing.
+    pub fn age_ms(&self) -> u64 {
+        self.failing.age_ms.saturating_add(self.report_age_ms)
+    }
+
     /// Returns a warning with the symptom, the observed cause, and what that cause depends on.
     pub fn finding(&self, kind: ProblemKind, key: &str, now_ms: u64) -> Finding {
         let error = self.last_failure.map_or("", |last| &last.failure.error);
@@ -56,10 +64,14 @@ impl<'a> FailingActivity<'a> {
         finding.counts = self.failing.recent;
 
         let reported_at_ms = now_ms.saturating_sub(self.report_age_ms);
-        finding.since_ms = Some(reported_at_ms.saturating_sub(self.failing.age_ms));
+        finding.since_ms = Some(now_ms.saturating_sub(self.age_ms()));
         let last_age_ms = self.last_failure.map_or(0, |last| last.age_ms);
         let failed_at_ms = reported_at_ms.saturating_sub(last_age_ms);
-        finding.confirmed_at_ms = Some(failed_at_ms.saturating_sub(AFTER_REPAIR_MS));
+        let after_repair_ms = match self.activity.part {
+            Part::BalancerUpdates => BALANCER_RETRY_MS_MAX,
+            _ => AFTER_REPAIR_MS,
+        };
+        finding.may_outlast_repair_by(after_repair_ms, failed_at_ms);
         finding.depends_on = self.dependencies();
 
         if !self.activity.service.is_empty() {
@@ -85,8 +97,19 @@ impl<'a> FailingActivity<'a> {
 
     /// Requests are critical if at least half of them fail.
     fn severity_of_requests(&self) -> Severity {
-        let Counts { attempts, failures } = self.failing.recent;
-        Severity::critical_if(failures.saturating_mul(2) >= attempts)
+        Severity::critical_if(self.failing.recent.fails_at_least_one_in(2))
+    }
+
+    /// Returns what the activity lacks, if every other activity of its node needs the same.
+    fn shared_cause(&self) -> Option<Dependency> {
+        let node = || NodeName::from(self.node()).folded();
+        match self.cause() {
+            Cause::TooManyOpenFiles => Some(Dependency::OpenFiles(node())),
+            Cause::TokenNotFound {
+                token: TokenUse::Agent,
+            } => Some(Dependency::AgentToken(node())),
+            _ => None,
+        }
     }
 
     /// Returns what the observed cause points to, apart from the instances of a service.
@@ -111,10 +134,19 @@ impl<'a> FailingActivity<'a> {
             }
             _ => Vec::new(),
         };
+        dependencies.extend(self.shared_cause());
         match part {
+            Part::Checks if !self.activity.service.is_empty() => {
+                // The check is critical, and its output has the same error.
+                let service = ServiceName::from(self.activity.service.as_str()).folded();
+                dependencies.push(Dependency::ServiceChecks(service));
+            }
             Part::ServerConnection => dependencies.push(Dependency::agent_of(node)),
             Part::AntiEntropy | Part::HttpApi | Part::ConsulAgent => {
                 dependencies.push(Dependency::Writes);
+            }
+            Part::BalancerUpdates if self.reporter.kind == ReporterKind::Balancer => {
+                dependencies.push(Dependency::agent_of_balancers(node));
             }
             _ => {}
         }

@@ -2,22 +2,33 @@
 //! many agents and balancers report it.
 
 use tribune_mesh_model::intention::Verdict;
-use tribune_outcomes::{Cause, Part};
+use tribune_outcomes::{Cause, Counts, Part};
+use tribune_sorted::SortedSet;
 use tribune_state::ServiceName;
 use tribune_state::acl::Resource;
 
 use super::{FailingActivity, failing_activities};
 use crate::facts::ServicePair;
-use crate::finding::{Dependency, Escalation, Finding};
-use crate::report::{ProblemKind, Reason};
+use crate::finding::{Dependency, Escalation, Finding, service_key};
+use crate::report::{ProblemKind, Reason, Severity};
 use crate::rules::Evidence;
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
-    let activities = failing_activities(evidence);
-    let of_services = activities.iter().filter(|failing| is_for_service(failing));
-    of_services
-        .filter_map(|failing| of_activity(failing, evidence))
-        .collect()
+    let mut activities = failing_activities(evidence);
+    activities.retain(|failing| is_for_service(failing) && !is_denied_call(failing, evidence));
+    let ends: SortedSet<CallEnd<'_>> = activities.iter().filter_map(CallEnd::of).collect();
+
+    let mut findings = Vec::new();
+    for failing in &activities {
+        let Some(mut finding) = finding_for(failing, evidence) else {
+            continue;
+        };
+        if CallEnd::of(failing).is_some_and(|end| ends.contains(&end.opposite())) {
+            combine_with_other_end(&mut finding, failing);
+        }
+        findings.push(finding);
+    }
+    findings
 }
 
 /// True if the activity serves requests for one service.
@@ -27,42 +38,56 @@ pub(super) fn is_for_service(failing: &FailingActivity<'_>) -> bool {
         && matches!(activity.part, Part::Route | Part::Dns | Part::MeshCalls)
 }
 
-fn of_activity(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option<Finding> {
-    let service = ServiceName::from(failing.activity.service.as_str()).folded();
-    let part = failing.activity.part;
-    if part == Part::MeshCalls && is_covered_by_call_statistics(failing, evidence) {
-        return None;
-    }
-    let kind = match part {
+/// Returns `None` for the lookups of a name that never existed.
+fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option<Finding> {
+    let activity = failing.activity;
+    let service = ServiceName::from(activity.service.as_str()).folded();
+    let kind = match activity.part {
         Part::MeshCalls => ProblemKind::CallsFailing,
         _ => ProblemKind::RequestsFailing,
     };
-    let mut finding = failing.finding(kind, service.as_str(), evidence.facts.now_ms);
+    let key = service_key(&service, &activity.datacenter);
+    let mut finding = failing.finding(kind, &key, evidence.facts.now_ms);
     finding.severity = failing.severity_of_requests();
     finding.escalation = Escalation::Always;
-    if part == Part::MeshCalls {
-        let caller = &failing.activity.name;
+    if activity.part == Part::MeshCalls {
+        let caller = &activity.name;
         finding.subject.caller.clone_from(caller);
         finding.effects.callers.insert(caller.clone());
         finding.as_effect.callers.insert(caller.clone());
     }
 
-    if *failing.cause() != Cause::NoInstance {
-        finding
-            .depends_on
-            .extend(dependencies_of_attempt(failing, service));
-        return Some(finding);
+    if !activity.datacenter.is_empty() {
+        // This datacenter's catalog says nothing about the service.
+        finding.subject.datacenter.clone_from(&activity.datacenter);
+        let datacenter = Dependency::Datacenter(activity.datacenter.clone());
+        finding.depends_on.push(datacenter);
+    } else if *failing.cause() == Cause::NoInstance {
+        return without_instance(finding, failing, service, evidence);
+    } else {
+        let dependencies = dependencies_of_attempt(failing, service);
+        finding.depends_on.extend(dependencies);
     }
-    let instances = evidence.catalog.instances(&service);
-    if instances.total > 0 {
+    Some(finding)
+}
+
+/// Completes the finding about a part that has found no instance to use.
+fn without_instance(
+    mut finding: Finding,
+    failing: &FailingActivity<'_>,
+    service: ServiceName,
+    evidence: &Evidence<'_>,
+) -> Option<Finding> {
+    if evidence.catalog.instances(&service).total > 0 {
         explain_by_catalog(&mut finding, failing, service, evidence);
         return Some(finding);
     }
-    // Programs look up names that never existed, for example because of a search domain.
-    if part == Part::Dns && !failing.has_succeeded && !evidence.history.was_removed(&service) {
+    // Ignore lookups of names that never existed, which a search domain causes, for example.
+    let has_existed = failing.has_succeeded || evidence.history.was_removed(&service);
+    if failing.activity.part == Part::Dns && !has_existed {
         return None;
     }
-    // There may be instances on nodes that the viewer cannot see.
+    // Say that the service is missing only to a viewer who can see every node.
     if evidence.viewer.reads_all(Resource::Node) && !evidence.viewer.audience.blocks_catalog {
         finding.kind = ProblemKind::ServiceMissing;
         finding.reason = Reason::NotInCatalog;
@@ -71,28 +96,52 @@ fn of_activity(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
     Some(finding)
 }
 
-/// The leader's statistics of calls know the intentions and the datacenter of the destination,
-/// which a report does not. So they alone decide about denied calls and remote ones.
-fn is_covered_by_call_statistics(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
-    // An older proxy denies a call by closing its connection.
-    if *failing.cause() == Cause::ConnectionLost && is_denied(failing, evidence) {
-        return true;
-    }
-    let calls = evidence.facts.leader.calls.iter();
-    calls.flat_map(|calls| &calls.failing).any(|pair| {
-        !pair.datacenter.is_empty()
-            && pair.source == failing.activity.name
-            && pair.destination == failing.activity.service
-    })
+/// One of the two ends at which the calls between two services of this datacenter are counted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CallEnd<'a> {
+    source: &'a str,
+    destination: &'a str,
+    is_inbound: bool,
 }
 
-fn is_denied(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
-    let pair = ServicePair {
-        source: failing.activity.name.clone(),
-        destination: failing.activity.service.clone(),
-        datacenter: String::new(),
-    };
-    let decision = evidence.facts.decisions.get(&pair);
+impl<'a> CallEnd<'a> {
+    fn of(failing: &FailingActivity<'a>) -> Option<CallEnd<'a>> {
+        let activity = failing.activity;
+        let is_local_call = activity.part == Part::MeshCalls && activity.datacenter.is_empty();
+        is_local_call.then_some(CallEnd {
+            source: &activity.name,
+            destination: &activity.service,
+            is_inbound: activity.is_inbound,
+        })
+    }
+
+    fn opposite(self) -> CallEnd<'a> {
+        CallEnd {
+            is_inbound: !self.is_inbound,
+            ..self
+        }
+    }
+}
+
+/// If both ends report failing calls, the caller's end counts them, because it sees all of them.
+/// The destination's end names the cause, because it sees the application.
+fn combine_with_other_end(finding: &mut Finding, failing: &FailingActivity<'_>) {
+    if failing.activity.is_inbound {
+        finding.counts = Counts::default();
+        finding.as_effect.requests.clear();
+        finding.severity = Severity::Warning;
+    } else {
+        finding.is_cause_indirect = true;
+    }
+}
+
+/// True if the calls only seem to fail. An older proxy denies a call by closing its connection.
+fn is_denied_call(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> bool {
+    if *failing.cause() != Cause::ConnectionLost {
+        return false;
+    }
+    let pair = ServicePair::of_calls(failing.activity);
+    let decision = pair.and_then(|pair| evidence.facts.decisions.get(&pair));
     decision.is_some_and(|decision| decision.verdict == Verdict::Deny)
 }
 
@@ -149,10 +198,7 @@ fn dependencies_of_attempt(failing: &FailingActivity<'_>, service: ServiceName) 
             | Cause::ErrorStatus { .. }
             | Cause::Unknown
     );
-    let is_about_token = matches!(
-        failing.cause(),
-        Cause::TokenNotFound { .. } | Cause::PermissionDenied { .. }
-    );
+    let is_about_token = failing.cause().is_denial();
     let mut dependencies = match failing.activity.part {
         Part::Route if is_about_instance => vec![Dependency::AnyInstance(service.clone())],
         Part::MeshCalls if is_about_instance => Dependency::of_destination(&service).into(),

@@ -1,4 +1,6 @@
 //! Balancers and agents that have stopped reporting without saying that they were shutting down.
+//!
+//! Reports travel through an agent. If its node is lost, that is the problem, and not the silence.
 
 use std::net::IpAddr;
 
@@ -14,24 +16,26 @@ use crate::rules::Evidence;
 const NEXT_REPORT_MS_MAX: u64 = 10_000;
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
-    let reports = evidence.reports.iter();
-    let mut silent: Vec<&KnownReport> = reports.filter(|known| known.is_silent).collect();
-    if silent.is_empty() {
+    if evidence.reports.is_empty() {
         return Vec::new();
     }
-    // Reports travel through an agent. If it is lost, that is the problem. If it has left, nothing
-    // is wrong.
     let agents = evidence.facts.agents.iter();
     let running: SortedSet<&str> = agents.map(|agent| agent.name.as_str()).collect();
-    silent.retain(|known| running.contains(known.report.reporter.node.as_str()));
-    let catalog = evidence.catalog.tables;
-    silent.retain(|known| !is_namesake(&known.report.reporter, catalog));
-
+    let catalog = &evidence.catalog;
     let now_ms = evidence.facts.now_ms;
-    silent
-        .into_iter()
-        .map(|known| of_reporter(known, now_ms))
-        .collect()
+
+    let mut findings = Vec::new();
+    for known in &evidence.reports {
+        let reporter = &known.report.reporter;
+        if running.contains(reporter.node.as_str()) {
+            if known.is_silent && !is_namesake(reporter, catalog.tables) {
+                findings.push(with_running_agent(known, now_ms));
+            }
+        } else if reporter.kind == ReporterKind::Balancer && !catalog.is_lost(&reporter.node) {
+            findings.push(without_agent(known, now_ms));
+        }
+    }
+    findings
 }
 
 /// True if the reporter is an agent whose node has another address in the catalog. The running
@@ -54,17 +58,36 @@ fn agent_address(reporter: &Reporter) -> Option<IpAddr> {
     address.parse().ok()
 }
 
-fn of_reporter(known: &KnownReport, now_ms: u64) -> Finding {
-    let reporter = &known.report.reporter;
-    let mut finding = Finding::warning(ProblemKind::ReportsMissing, &reporter.id);
-    finding.subject.node.clone_from(&reporter.node);
+fn with_running_agent(known: &KnownReport, now_ms: u64) -> Finding {
+    let node = &known.report.reporter.node;
+    let mut finding = silence_of(known, now_ms).because(Reason::ReporterSilent);
     // A balancer that has crashed or hangs serves no request, and nothing else would show that.
+    finding.severity = Severity::critical_if(!known.report.balancers.is_empty());
+    finding.depends_on = vec![
+        Dependency::agent_of(node),
+        Dependency::agent_of_balancers(node),
+        Dependency::Leader,
+    ];
+    finding.may_outlast_repair_by(NEXT_REPORT_MS_MAX, now_ms);
+    finding
+}
+
+/// A `tribune lb` goes on after its agent has left, but gets no updates and cannot report. The
+/// agent may only be restarting, so this is no problem until the balancer counts as silent.
+fn without_agent(known: &KnownReport, now_ms: u64) -> Finding {
+    let mut finding = silence_of(known, now_ms).because(Reason::AgentLeft);
+    finding.is_tentative = !known.is_silent;
+    finding.breaks = vec![Dependency::agent_of_balancers(&known.report.reporter.node)];
+    finding
+}
+
+fn silence_of(known: &KnownReport, now_ms: u64) -> Finding {
+    let reporter = &known.report.reporter;
+    let mut finding = Finding::of_node(ProblemKind::ReportsMissing, &reporter.node);
     if let Some(balancer) = known.report.balancers.first() {
-        finding.severity = Severity::Critical;
+        finding.key = format!("{}/{}", finding.key, balancer.address);
         finding.subject.activity.clone_from(&balancer.address);
     }
     finding.since_ms = Some(now_ms.saturating_sub(known.age_ms));
-    finding.depends_on = vec![Dependency::agent_of(&reporter.node), Dependency::Leader];
-    finding.confirmed_at_ms = Some(now_ms.saturating_sub(NEXT_REPORT_MS_MAX));
-    finding.because(Reason::ReporterSilent)
+    finding
 }

@@ -17,7 +17,7 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
                 .with_error(&absence.error),
         ];
     }
-    // A server without a vote starts no election, so it can keep a dead leader in mind.
+    // A server without a vote starts no election, so it can go on believing in a dead leader.
     if leader.is_silent() && leader.last_contact_ms >= UNHEALTHY_MS_MIN {
         finding.since_ms = Some(evidence.facts.now_ms.saturating_sub(leader.last_contact_ms));
         return vec![finding.because(Reason::LeaderSilent)];

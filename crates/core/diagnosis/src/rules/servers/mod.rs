@@ -16,7 +16,7 @@ fn members(facts: &Facts) -> &[ServerHealth] {
     facts.leader.servers.as_deref().unwrap_or_default()
 }
 
-/// The trouble of a server is critical unless one more voter may fail.
+/// The trouble of a server is critical if one more failure would lose the majority.
 fn severity(facts: &Facts) -> Severity {
     let voters = members(facts).iter().filter(|server| server.is_voter);
     let majority = voters.clone().count() / 2 + 1;

@@ -8,8 +8,8 @@ use crate::finding::{Dependency, Finding};
 use crate::report::{ProblemKind, Reason, Severity};
 use crate::rules::Evidence;
 
-/// The leader replaces the root of the built-in CA at half of its life. With only one part in so
-/// many left, that has failed for long.
+/// The leader replaces the root of the built-in CA at half of its life. If only a quarter is
+/// left, the replacement has been failing for a long time.
 const ROOT_LIFE_PARTS: i64 = 4;
 /// Agents warn about their own certificates equally early.
 const ROOT_WARNING_S_MAX: i64 = 30 * 24 * 3600;
@@ -40,6 +40,8 @@ fn of_agent(agent: &RunningAgent, now_ms: u64) -> Option<Finding> {
     // clock too, a wrong clock is no explanation.
     if finding.severity == Severity::Warning {
         finding.depends_on.push(Dependency::clock_of(&agent.name));
+    } else if agent.is_server {
+        finding.breaks.push(Dependency::ServerCertificates);
     }
     Some(finding.because(Reason::NotRenewed))
 }
@@ -92,7 +94,8 @@ fn is_silent(federation: &FederationFacts, name: &str) -> bool {
     }
 }
 
-/// Agents name only the day, so it is critical from the start of that.
+/// Agents name only the day, so the problem is critical from 00:00 UTC on that day. Days have the
+/// form `2026-01-31`, so they can be compared as strings.
 pub(crate) fn expiring(kind: ProblemKind, day: &str, now_ms: u64) -> Finding {
     let mut finding = Finding::warning(kind, day);
     finding.severity = Severity::critical_if(*day <= *day_of(GoTime::from_unix_ms(now_ms)));

@@ -9,6 +9,7 @@ use tribune_mesh_model::intention::Verdict;
 use tribune_mesh_rules::discovery_chain::speaks_tcp;
 use tribune_mesh_rules::intention::{Call, Intention, IntentionIndex};
 use tribune_ordering::CollectOrdered as _;
+use tribune_outcomes::KnownReport;
 use tribune_state::View;
 use tribune_state::mesh_traffic::PairCalls;
 
@@ -65,15 +66,19 @@ fn denied_calls(pair: &PairCalls) -> Option<DeniedCalls> {
     })
 }
 
-/// Looks up whether the current intentions allow or deny each pair of services in `calls`.
-/// `default` applies to the pairs without an intention.
+/// Looks up whether the current intentions allow or deny each pair of services in `calls`, and
+/// each whose calls fail according to `reports`. `default` applies to pairs without an intention.
 pub(super) fn decisions(
     view: &View,
     calls: &TroubledCalls,
+    reports: &[KnownReport],
     default: Verdict,
 ) -> BTreeMap<ServicePair, Decision> {
     let failing = calls.failing.iter().map(FailingCalls::pair);
-    let pairs = failing.chain(calls.denied.iter().map(DeniedCalls::pair));
+    let denied = calls.denied.iter().map(DeniedCalls::pair);
+    let activities = reports.iter().flat_map(|known| known.report.failing());
+    let reported = activities.filter_map(|row| ServicePair::of_calls(&row.activity));
+    let pairs = failing.chain(denied).chain(reported);
     let mut intentions = IntentionIndex::new(view.entries());
     pairs
         .map(|pair| {

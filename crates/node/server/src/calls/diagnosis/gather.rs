@@ -158,10 +158,9 @@ pub(super) fn facts(
         };
     }
     let default_verdict = Verdict::of(server.profile.calls.mesh.allows_by_default());
-    let decisions = leader
-        .calls
-        .as_ref()
-        .map(|troubled| service_calls::decisions(&view, troubled, default_verdict));
+    let decisions = leader.calls.as_ref().map(|troubled| {
+        service_calls::decisions(&view, troubled, &outcomes.reports, default_verdict)
+    });
     Facts {
         now_ms,
         datacenter: server.profile.datacenter.clone(),
@@ -188,6 +187,7 @@ fn mute_rule(row: &MuteRow) -> MuteRule {
         id: row.id.clone(),
         reason: row.reason.clone(),
         until_ms: row.until_ms,
+        is_for_warnings_only: row.is_for_warnings_only,
         by: row.author.to_string(),
     }
 }

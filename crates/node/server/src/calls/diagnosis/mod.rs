@@ -9,6 +9,7 @@
 mod answers;
 mod ask;
 mod calls;
+pub(super) mod clock_jumps;
 mod gather;
 mod no_leader;
 mod probes;
@@ -45,6 +46,11 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest interval while something is wrong. Every server then knows how the trouble has
+/// developed, and can take over from the leader without going back to an older state.
+const TROUBLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// That interval is at least this many times as long as a round, so rounds use little CPU time.
+const TROUBLE_INTERVAL_FACTOR: u32 = 100;
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
 /// permissions may see.
@@ -138,16 +144,17 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         .complete(&mut leader_facts, terms, wall_ms());
     let was_leaderless = leader_facts.absence.is_some();
 
-    let server = server.clone();
+    let own_handle = server.clone();
     // The blocking task must own its data, so it updates copies of the cached health checks, the
     // history and the board. The copies replace those in `memory` once the round is complete.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let mut board = memory.board.clone();
     let work = move || {
+        let server = own_handle;
         let outcomes = reports::update(&server, &mut board, held_reports);
         let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
-        observe(Arc::make_mut(&mut history), &facts);
+        let repairs = observe(Arc::make_mut(&mut history), &facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
         diagnosis_state(&server)
             .unfiltered
@@ -161,11 +168,14 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
             diagnoses: Answers::default(),
             activities: Answers::default(),
         };
-        (round, checks, board)
+        (round, checks, board, repairs)
     };
-    let (round, checks, board) = spawn_blocking(work)
+    let (round, checks, board, repairs) = spawn_blocking(work)
         .await
         .map_err(|_| ClusterError::Stopping)?;
+    if !repairs.is_empty() && round.facts.outcomes.not_fetched.is_none() {
+        Box::pin(reports::share(server, repairs)).await;
+    }
     let round = Arc::new(round);
     *memory = Memory {
         round: Some(round.clone()),
@@ -190,8 +200,11 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();
         loop {
-            // Diagnose the cluster. This fails only if the server is stopping, so ignore the error.
-            drop(fresh_round(server).await);
+            // A round fails only if the server is stopping.
+            let interval = match fresh_round(server).await {
+                Ok(round) => interval_after(&round, server),
+                Err(_) => IDLE_INTERVAL,
+            };
             sleep(ROUND_AGE_MAX).await;
 
             // `memory.round` caches the facts from the last diagnosis. Drop it once it is outdated,
@@ -202,10 +215,24 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             drop(memory);
 
             // Wait until the next periodic diagnosis is due, or until the leader changes.
-            drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
+            let pause = interval.saturating_sub(ROUND_AGE_MAX);
+            drop(timeout(pause, leader_changes.changed()).await);
         }
     };
-    tokio::join!(make_rounds, probes::run(server));
+    tokio::join!(
+        make_rounds,
+        probes::run(server),
+        clock_jumps::announce(server)
+    );
+}
+
+/// Returns the time until the next round that nobody has asked for.
+fn interval_after(round: &Round, server: &Server) -> Duration {
+    let diagnosis = diagnosis_state(server).unfiltered.load();
+    if diagnosis.as_ref().is_none_or(|latest| latest.total == 0) {
+        return IDLE_INTERVAL;
+    }
+    (round.took * TROUBLE_INTERVAL_FACTOR).clamp(TROUBLE_INTERVAL_MIN, IDLE_INTERVAL)
 }
 
 /// Returns the series of the gauge `problems`: the number of problems of each kind and severity.

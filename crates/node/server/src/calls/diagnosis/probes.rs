@@ -1,7 +1,7 @@
 //! Probes whether the other datacenters answer requests. Gossip between datacenters takes most of a
 //! minute to notice an outage, and says nothing about a datacenter's leader or its server port.
 //!
-//! A datacenter that answers is also asked for the conflicts in its copies of this one.
+//! A datacenter that answers is also asked for those of its conflicts that affect this one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -93,21 +93,13 @@ async fn probe(server: &Server, name: &str) -> ProbeOutcome {
     outcome
 }
 
-/// Asks one datacenter how many rows differ in its copies of this one. Without an answer by the
+/// Asks one datacenter how many of its rows differ from those here. Without an answer by the
 /// `deadline`, its earlier answer stands, because an outage resolves no conflict.
 async fn update_conflicts(server: &Server, name: String, deadline: Instant) {
     let asked_at_ms = wall_ms();
-    let request = async {
-        let source = server.profile.datacenter.clone();
-        let call = ServerCall::Copies(Box::new(CopyCall::CountConflicts { source }));
-        let link = federation_driver::link(server, &name).await?;
-        link.call(call, Caller::Anonymous).await
-    };
-    let counts = match timeout_at(deadline, Box::pin(request)).await {
-        Ok(Ok(CallOutcome::Copies(CopyOutcome::ConflictCounts(counts)))) => counts,
-        // An older version reports its conflicts only in its own datacenter.
-        Ok(Err(ClusterError::UnknownRequest)) => ConflictCounts::default(),
-        _ => return,
+    let request = Box::pin(conflicts_that_matter_here(server, &name));
+    let Ok(Some(counts)) = timeout_at(deadline, request).await else {
+        return;
     };
 
     let mut known = lock(&server.profile.calls.diagnosis.remote_conflicts);
@@ -124,8 +116,60 @@ async fn update_conflicts(server: &Server, name: String, deadline: Instant) {
     known.insert(name, conflicts);
 }
 
-/// Returns what the other datacenters last said about the conflicts in their copies of this one.
+/// Counts the conflicts in a datacenter's copies of this one, and in its copies of the primary's
+/// tokens and intentions. This datacenter copies those too, so a token that was revoked only over
+/// there still works here.
+async fn conflicts_that_matter_here(server: &Server, name: &str) -> Option<ConflictCounts> {
+    let own = count_conflicts(server, name, server.profile.datacenter.clone()).await?;
+    let mut copies = federation_driver::status::states(server).into_iter();
+    let Some(shared) = copies.find(|copy| copy.follows_primary && copy.source != name) else {
+        return Some(own);
+    };
+    let of_primary = count_conflicts(server, name, shared.source).await?;
+    Some(with_conflicts_of_primary(own, of_primary))
+}
+
+/// Conflicts over the primary's keys are left out, because each datacenter copies its own prefixes.
+fn with_conflicts_of_primary(own: ConflictCounts, of_primary: ConflictCounts) -> ConflictCounts {
+    ConflictCounts {
+        access: own.access.saturating_add(of_primary.access),
+        entries: own.entries.saturating_add(of_primary.entries),
+        keys: own.keys,
+        revocations: own.revocations.saturating_add(of_primary.revocations),
+    }
+}
+
+/// Asks the datacenter `name` about its copies of `source`. Returns `None` if it does not answer.
+async fn count_conflicts(server: &Server, name: &str, source: String) -> Option<ConflictCounts> {
+    let call = ServerCall::Copies(Box::new(CopyCall::CountConflicts { source }));
+    let link = federation_driver::link(server, name).await.ok()?;
+    match link.call(call, Caller::Anonymous).await {
+        Ok(CallOutcome::Copies(CopyOutcome::ConflictCounts(counts))) => Some(counts),
+        // An older version reports its conflicts only in its own datacenter.
+        Err(ClusterError::UnknownRequest) => Some(ConflictCounts::default()),
+        _ => None,
+    }
+}
+
+/// Returns what the other datacenters last said about the conflicts that affect this one.
 pub(super) fn remote_conflicts(server: &Server) -> Vec<RemoteConflicts> {
     let known = lock(&server.profile.calls.diagnosis.remote_conflicts);
     known.values().cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conflicts_with_the_primary_matter_here_unless_they_are_over_keys() {
+        let each = |count| ConflictCounts {
+            access: count,
+            entries: count,
+            keys: count,
+            revocations: count,
+        };
+        let expected = ConflictCounts { keys: 1, ..each(3) };
+        assert_eq!(with_conflicts_of_primary(each(1), each(2)), expected);
+    }
 }
