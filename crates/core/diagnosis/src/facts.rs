@@ -59,6 +59,8 @@ pub struct OutcomeFacts {
     pub is_incomplete: bool,
     /// The repairs that the servers have shared, with their ages as of now.
     pub repairs: Vec<Repair>,
+    /// The services that a server knows to have existed, and that callers still ask for.
+    pub missing_services: Vec<String>,
     /// The time since the leader's election, or 0 if it is unknown.
     pub leader_age_ms: u64,
 }

@@ -108,6 +108,12 @@ impl Board {
         }
         self.reports.retain(|_, entry| entry.silence < SILENCE_MAX);
 
+        // These come first, so that whatever a reporter has sent itself replaces them.
+        for (notes_age, report) in &held {
+            for known in report.notes.iter().flat_map(|notes| &notes.silent_reports) {
+                self.add_silent(now, *notes_age, known);
+            }
+        }
         for (age, report) in held {
             let key = Key::of(&report.reporter);
             if !report.promises_another() {
@@ -124,6 +130,23 @@ impl Board {
                 self.reports.insert(key, entry);
             }
         }
+    }
+
+    /// Adds a silent reporter from another server's notes, unless this server knows it too.
+    fn add_silent(&mut self, now: Duration, notes_age: Duration, known: &KnownReport) {
+        let age = notes_age.saturating_add(Duration::from_millis(known.age_ms));
+        if age >= SILENCE_MAX || self.reports.len() >= REPORTERS_MAX {
+            return;
+        }
+        let entry = Entry {
+            report: known.report.clone(),
+            known_since: now,
+            age_when_fetched: age,
+            fetched_at: now,
+            silence: age,
+        };
+        let key = Key::of(&known.report.reporter);
+        self.reports.entry(key).or_insert(entry);
     }
 
     /// Returns the last report of each reporter. A silent one is left out if its id has since
@@ -152,6 +175,7 @@ impl Board {
 mod tests {
     use super::*;
     use crate::balancer::BalancerState;
+    use crate::server_notes::ServerNotes;
 
     const OLD_LEADER: Duration = Duration::from_secs(100_000);
 
@@ -239,6 +263,32 @@ mod tests {
         };
         let known = board.known_reports(seconds(second));
         known.iter().map(describe_one).collect()
+    }
+
+    #[test]
+    fn a_new_server_learns_of_a_silent_reporter_from_the_notes_of_another() {
+        let mut old = Board::default();
+        fetch(&mut old, 0, &["a"]);
+        fetch(&mut old, 10, &[]);
+        let notes = ServerNotes::for_new_servers(&old.known_reports(seconds(10)), Vec::new());
+        let of_server = Report {
+            notes: Some(notes),
+            ..Report::default()
+        };
+        let of_balancer = report_through("a");
+        let last = Report::last_of(of_balancer.reporter.clone());
+        let cases = [
+            (None, vec!["a silent"]),
+            (Some(of_balancer), vec!["a live"]),
+            (Some(last), vec![]),
+        ];
+        for (own_report, expected) in cases {
+            let held = own_report.into_iter().chain([of_server.clone()]);
+            let held = held.map(|report| (seconds(0), report)).collect();
+            let mut new = Board::default();
+            new.update(seconds(0), OLD_LEADER, held);
+            assert_eq!(describe(&new, 0), expected);
+        }
     }
 
     #[test]

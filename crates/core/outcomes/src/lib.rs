@@ -19,6 +19,7 @@ mod list;
 mod record;
 mod report;
 mod schedule;
+mod server_notes;
 mod service_observations;
 mod streak;
 
@@ -28,8 +29,8 @@ pub use self::cause::{Cause, Failure, TokenUse};
 pub use self::list::ActivityList;
 pub use self::record::{Record, Sample};
 pub use self::report::{
-    ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, Repair, Report, Reporter,
-    ReporterKind,
+    ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, Report, Reporter, ReporterKind,
 };
 pub use self::schedule::{REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
+pub use self::server_notes::{Repair, ServerNotes};
 pub use self::service_observations::{ProbeStep, ServiceObservations, StaleInstance};

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::activity::{Activity, Part};
 use crate::balancer::BalancerState;
 use crate::cause::Failure;
+use crate::server_notes::ServerNotes;
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
@@ -22,9 +23,9 @@ pub struct Report {
     /// The balancers that the process runs. It keeps reporting while it has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancerState>,
-    /// The repairs that a server tells the other servers about. No other reporter has any.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub repairs: Vec<Repair>,
+    /// Set only in the reports that servers send for each other.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<ServerNotes>,
 }
 
 impl Report {
@@ -45,7 +46,7 @@ impl Report {
             activities: selected,
             omitted: 0,
             balancers,
-            repairs: Vec::new(),
+            notes: None,
         }
     }
 
@@ -92,15 +93,6 @@ impl Report {
     pub fn from_json(json: &[u8]) -> serde_json::Result<Report> {
         serde_json::from_slice(json)
     }
-}
-
-/// Something that a server has seen working again.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Repair {
-    /// What was repaired, in a form that only the diagnosis reads.
-    pub subject: String,
-    pub age_ms: u64,
 }
 
 /// The process that sends a report.

@@ -56,6 +56,8 @@ impl History {
         self.checks.observe(facts);
         self.clocks.observe(facts);
         self.services.observe(&facts.view, now_ms);
+        self.services
+            .add_removed(&facts.outcomes.missing_services, now_ms);
     }
 
     /// Notes which services are trying to start. `has_usable` must not be limited by a viewer.
@@ -126,7 +128,7 @@ impl History {
         self.starts.since_ms(group)
     }
 
-    /// True if this server has seen the service leave the catalog.
+    /// True if this or another server has seen the service leave the catalog.
     pub(crate) fn was_removed(&self, service: &ServiceName) -> bool {
         self.services.was_removed(&service.folded())
     }

@@ -46,6 +46,16 @@ impl KnownServices {
         self.current = Arc::new(current);
     }
 
+    /// Takes in the removed services that another server has told this one about.
+    pub fn add_removed(&mut self, names: &[String], now_ms: u64) {
+        for name in names {
+            let service = ServiceName::from(name.as_str()).folded();
+            if !self.was_removed(&service) && self.removed_at_ms.len() < REMOVED_SERVICES_MAX {
+                Arc::make_mut(&mut self.removed_at_ms).insert(service, now_ms);
+            }
+        }
+    }
+
     pub fn was_removed(&self, service: &ServiceName) -> bool {
         self.removed_at_ms.contains_key(service)
     }

@@ -9,7 +9,7 @@ mod summary;
 
 use tribune_outcomes::Part;
 
-pub use self::command::command;
+pub use self::command::{command, quote};
 pub(crate) use self::gap::gap;
 use crate::report::{FailedRequests, Problem};
 use crate::shorten::cut_text;

@@ -11,6 +11,13 @@ use crate::report::{CopyObstacle, MissingVoters, Problem, ProblemKind, Reason};
 pub(super) fn next_step(problem: &Problem) -> String {
     let node = &problem.subject.node;
     match &problem.reason {
+        Reason::Observed(cause) if problem.part == Some(Part::Reload) => {
+            let fix = remedy(cause, problem).unwrap_or_else(|| "Fix what the error names.".into());
+            format!(
+                "{fix} Then run `tribune reload` there. Until then, the agent keeps its previous \
+                 settings, and may not be able to restart."
+            )
+        }
         Reason::Observed(cause) => remedy(cause, problem).unwrap_or_else(|| where_to_look(problem)),
 
         Reason::LeaderSilent | Reason::Electing => {
@@ -214,6 +221,18 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
             "Compare the clock on {machine} with those of the servers. If they agree, replace the \
              certificate."
         ),
+        Cause::ConnectionRefused | Cause::Unreachable | Cause::TimedOut
+            if is_about_servers(problem) =>
+        {
+            format!(
+                "See whether the servers run, and whether {machine} can reach their server port."
+            )
+        }
+        Cause::Unreachable | Cause::TimedOut | Cause::ConnectionLost
+            if matches!(problem.part, Some(Part::Route | Part::MeshCalls)) =>
+        {
+            "See whether the instance in the error answers requests, and read its log.".into()
+        }
         Cause::ErrorStatus { .. } => "The application's own log has the details.".into(),
         Cause::PortInUse => format!("Free the port on {machine}, or choose another."),
         Cause::PortBlocked => format!("Find what keeps connections from that port on {machine}."),
@@ -244,6 +263,14 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
         | Cause::Unknown => return None,
     };
     Some(remedy)
+}
+
+/// True if the problem is that an agent cannot connect to the servers.
+fn is_about_servers(problem: &Problem) -> bool {
+    matches!(
+        problem.kind,
+        ProblemKind::NoServers | ProblemKind::NodeCutOff
+    ) || problem.part == Some(Part::ServerConnection)
 }
 
 fn replace_token(token: TokenUse, service: &str, machine: &str) -> String {

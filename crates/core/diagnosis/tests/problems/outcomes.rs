@@ -195,6 +195,16 @@ fn a_service_is_missing_while_callers_ask_for_it_unless_dns_never_knew_it() {
 }
 
 #[test]
+fn a_new_server_learns_from_the_others_that_a_service_has_existed() {
+    let mut world = World::formed();
+    world.report("n2", Part::Dns, "shop", Cause::NoInstance);
+    world.outcomes.missing_services = vec!["shop".to_owned()];
+    assert_eq!(world.ids(), ["service-missing/shop"]);
+    world.outcomes.missing_services.clear();
+    assert_eq!(world.ids(), ["service-missing/shop"]);
+}
+
+#[test]
 fn removing_a_crashed_service_repairs_nothing() {
     let mut world = World::formed();
     world.set_instance("n1", "shop", "critical");
@@ -398,6 +408,33 @@ fn a_service_of_another_datacenter_is_not_looked_up_in_this_catalog() {
     let problem = world.expect(&["critical: Requests for shop in west fail on n1."]);
     assert_eq!(problem.id, "requests-failing/shop@west");
     assert_eq!(problem.command, "tribune why service -datacenter=west shop");
+
+    world.last_report().activities[0].activity.datacenter = "east".to_owned();
+    assert_eq!(world.ids(), ["service-missing/shop"]);
+}
+
+#[test]
+fn the_next_step_points_to_the_party_that_does_not_answer() {
+    for (part, service, cause, words) in [
+        (
+            Part::Route,
+            "web",
+            Cause::TimedOut,
+            "the instance in the error",
+        ),
+        (
+            Part::ServerConnection,
+            "",
+            Cause::ConnectionRefused,
+            "the servers run",
+        ),
+        (Part::Reload, "", Cause::FileMissing, "`tribune reload`"),
+    ] {
+        let mut world = World::formed();
+        world.report("n1", part, service, cause);
+        let step = world.diagnose().problems.remove(0).next_step;
+        assert!(step.contains(words), "{step}");
+    }
 }
 
 #[test]

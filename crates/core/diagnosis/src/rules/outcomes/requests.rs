@@ -6,6 +6,7 @@ use tribune_outcomes::{Cause, Counts, Part};
 use tribune_sorted::SortedSet;
 use tribune_state::ServiceName;
 use tribune_state::acl::Resource;
+use tribune_state::ids::is_same_datacenter;
 
 use super::{FailingActivity, failing_activities};
 use crate::facts::ServicePair;
@@ -46,7 +47,10 @@ fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
         Part::MeshCalls => ProblemKind::CallsFailing,
         _ => ProblemKind::RequestsFailing,
     };
-    let key = service_key(&service, &activity.datacenter);
+    // A balancer may name this datacenter without knowing that it is its own.
+    let is_local = is_same_datacenter(&activity.datacenter, &evidence.facts.datacenter);
+    let datacenter = if is_local { "" } else { &activity.datacenter };
+    let key = service_key(&service, datacenter);
     let mut finding = failing.finding(kind, &key, evidence.facts.now_ms);
     finding.severity = failing.severity_of_requests();
     finding.escalation = Escalation::Always;
@@ -57,11 +61,11 @@ fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
         finding.as_effect.callers.insert(caller.clone());
     }
 
-    if !activity.datacenter.is_empty() {
+    if !datacenter.is_empty() {
         // This datacenter's catalog says nothing about the service.
-        finding.subject.datacenter.clone_from(&activity.datacenter);
-        let datacenter = Dependency::Datacenter(activity.datacenter.clone());
-        finding.depends_on.push(datacenter);
+        datacenter.clone_into(&mut finding.subject.datacenter);
+        let dependency = Dependency::Datacenter(datacenter.to_owned());
+        finding.depends_on.push(dependency);
     } else if *failing.cause() == Cause::NoInstance {
         return without_instance(finding, failing, service, evidence);
     } else {

@@ -12,6 +12,7 @@ mod calls;
 pub(super) mod clock_jumps;
 mod gather;
 mod no_leader;
+mod notes;
 mod probes;
 mod reports;
 pub(super) mod state;
@@ -33,6 +34,7 @@ use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
 
 use self::answers::Answers;
+use self::notes::Topic;
 use self::state::{Basis, DiagnosisState, Memory, Round};
 use crate::Server;
 
@@ -46,11 +48,10 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The shortest interval while something is wrong. Every server then knows how the trouble has
-/// developed, and can take over from the leader without going back to an older state.
-const TROUBLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// That interval is at least this many times as long as a round, so rounds use little CPU time.
-const TROUBLE_INTERVAL_FACTOR: u32 = 100;
+/// While something is wrong, rounds follow each other closely, so that a server that loses the
+/// leader does not show problems that have long ended. To limit their CPU time, the interval is at
+/// least this many times as long as the work of one round.
+const TROUBLE_INTERVAL_FACTOR: u32 = 50;
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
 /// permissions may see.
@@ -152,29 +153,40 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut board = memory.board.clone();
     let work = move || {
         let server = own_handle;
-        let outcomes = reports::update(&server, &mut board, held_reports);
+        let work_began = Instant::now();
+        let (outcomes, held_notes) = reports::update(&server, &mut board, held_reports);
         let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
         let repairs = observe(Arc::make_mut(&mut history), &facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
-        diagnosis_state(&server)
-            .unfiltered
-            .store(Some(diagnosis.into()));
+        let notes = held_notes.map(|held| {
+            let for_new_servers = held.update(&facts.outcomes.reports, &diagnosis);
+            [
+                (Topic::Repairs, notes::of_repairs(repairs)),
+                (Topic::ForNewServers, for_new_servers),
+            ]
+        });
         let round = Round {
             made_at: Instant::now(),
             took: began.elapsed(),
+            next_round_in: interval_after(&diagnosis, work_began.elapsed()),
             basis,
             facts,
             history,
             diagnoses: Answers::default(),
             activities: Answers::default(),
         };
-        (round, checks, board, repairs)
+        diagnosis_state(&server)
+            .unfiltered
+            .store(Some(diagnosis.into()));
+        (round, checks, board, notes)
     };
-    let (round, checks, board, repairs) = spawn_blocking(work)
+    let (round, checks, board, notes) = spawn_blocking(work)
         .await
         .map_err(|_| ClusterError::Stopping)?;
-    if !repairs.is_empty() && round.facts.outcomes.not_fetched.is_none() {
-        Box::pin(reports::share(server, repairs)).await;
+    for (topic, notes) in notes.into_iter().flatten() {
+        if let Some(notes) = notes {
+            Box::pin(notes::share(server, topic, notes)).await;
+        }
     }
     let round = Arc::new(round);
     *memory = Memory {
@@ -201,10 +213,8 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
         let mut leader_changes = server.watch_leader();
         loop {
             // A round fails only if the server is stopping.
-            let interval = match fresh_round(server).await {
-                Ok(round) => interval_after(&round, server),
-                Err(_) => IDLE_INTERVAL,
-            };
+            let round = fresh_round(server).await;
+            let interval = round.map_or(IDLE_INTERVAL, |round| round.next_round_in);
             sleep(ROUND_AGE_MAX).await;
 
             // `memory.round` caches the facts from the last diagnosis. Drop it once it is outdated,
@@ -227,12 +237,11 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
 }
 
 /// Returns the time until the next round that nobody has asked for.
-fn interval_after(round: &Round, server: &Server) -> Duration {
-    let diagnosis = diagnosis_state(server).unfiltered.load();
-    if diagnosis.as_ref().is_none_or(|latest| latest.total == 0) {
+fn interval_after(diagnosis: &Diagnosis, work_time: Duration) -> Duration {
+    if diagnosis.total == 0 {
         return IDLE_INTERVAL;
     }
-    (round.took * TROUBLE_INTERVAL_FACTOR).clamp(TROUBLE_INTERVAL_MIN, IDLE_INTERVAL)
+    (work_time * TROUBLE_INTERVAL_FACTOR).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
 }
 
 /// Returns the series of the gauge `problems`: the number of problems of each kind and severity.

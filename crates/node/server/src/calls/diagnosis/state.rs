@@ -82,6 +82,8 @@ pub(super) struct Round {
     pub made_at: Instant,
     /// How long this examination of the cluster's health took. A slow one is repeated less often.
     pub took: Duration,
+    /// When the next round is due, if nobody asks for one.
+    pub next_round_in: Duration,
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,

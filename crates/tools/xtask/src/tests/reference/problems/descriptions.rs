@@ -59,10 +59,11 @@ const OUTCOMES: Group = Group {
         },
         Problem {
             kind: "reports-missing",
-            severity: CriticalIf("the process runs a load balancer"),
+            severity: CriticalIf("the process runs a load balancer, and its agent has not left"),
             meaning: "A load balancer, or an agent that was reporting a failure, has sent no \
                 report for ten seconds, and has not said that it is shutting down. It may have \
-                crashed, or it may hang. The agent of its node still answers gossip.",
+                crashed, or it may hang. If the agent of a `tribune lb` process has left the \
+                cluster, the process may still run, but it gets no updates.",
             action: "See whether the process still runs, read its log, and restart it. If it is \
                 gone for good, mute the problem. The servers forget a silent process after an \
                 hour.",
@@ -209,7 +210,8 @@ const SERVICES: Group = Group {
             kind: "service-failing",
             severity: CriticalIf("the service has no healthy instance left"),
             meaning: "A health check of one or more instances of a service is not passing. A new \
-                or restarted instance has up to 15 seconds to pass before it is reported, unless \
+                or restarted instance has up to 15 seconds to pass before it is reported (a new one \
+                five minutes, while another is usable), unless \
                 requests fail because of it.",
             action: "Fix what the check's output reports. `tribune why service NAME` shows which \
                 instances clients still get.",

@@ -1,0 +1,81 @@
+//! Leaves this server's notes with the leader, where every server finds them in its next round.
+//!
+//! The two topics travel in separate reports, so that an update of one does not erase the other.
+
+use std::time::Duration;
+
+use tribune_cluster::{OutcomeReport, Signal};
+use tribune_diagnosis::report::{Diagnosis, ProblemKind};
+use tribune_outcomes::{KnownReport, Repair, Report, Reporter, ReporterKind, ServerNotes};
+
+use super::ask::ask;
+use crate::Server;
+
+/// How often notes are sent again. The leader holds them for twice as long.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Topic {
+    Repairs,
+    ForNewServers,
+}
+
+/// This server's notes for new servers, as the leader holds them.
+#[derive(Debug, Default)]
+pub(super) struct HeldNotes {
+    age: Duration,
+    notes: ServerNotes,
+}
+
+impl HeldNotes {
+    /// Finds them among the leader's reports. They are empty if the leader has none.
+    pub fn among(reports: &[(Duration, Report)], server: &Server) -> HeldNotes {
+        let own = reporter(server, Topic::ForNewServers);
+        let found = reports.iter().find(|(_, report)| report.reporter == own);
+        found.map_or_else(HeldNotes::default, |(age, report)| HeldNotes {
+            age: *age,
+            notes: report.notes.clone().unwrap_or_default(),
+        })
+    }
+
+    /// Returns the notes that must replace these, if any.
+    pub fn update(&self, reports: &[KnownReport], diagnosis: &Diagnosis) -> Option<ServerNotes> {
+        let problems = diagnosis.problems.iter();
+        let missing = problems.filter(|problem| problem.kind == ProblemKind::ServiceMissing);
+        let missing = missing.map(|problem| problem.subject.service.clone());
+        let current = ServerNotes::for_new_servers(reports, missing.collect());
+        let expires_soon = self.age >= REPEAT_INTERVAL && current != ServerNotes::default();
+        (expires_soon || !current.has_subjects_of(&self.notes)).then_some(current)
+    }
+}
+
+/// Returns the notes about `repairs`, if there are any.
+pub(super) fn of_repairs(repairs: Vec<Repair>) -> Option<ServerNotes> {
+    (!repairs.is_empty()).then(|| ServerNotes {
+        repairs,
+        ..ServerNotes::default()
+    })
+}
+
+pub(super) async fn share(server: &Server, topic: Topic, notes: ServerNotes) {
+    let report = Report {
+        reporter: reporter(server, topic),
+        notes: Some(notes),
+        ..Report::default()
+    };
+    let message = OutcomeReport {
+        reporter: report.reporter.key(),
+        is_all_clear: true,
+        json: report.into_json().into(),
+    };
+    // If this fails, the next round finds the notes missing, and shares them again.
+    drop(ask(server, Signal::ReportOutcomes(Box::new(message))).await);
+}
+
+fn reporter(server: &Server, topic: Topic) -> Reporter {
+    Reporter {
+        kind: ReporterKind::Agent,
+        id: format!("{topic:?} of {}", server.profile.rpc_address),
+        ..Reporter::default()
+    }
+}
