@@ -160,8 +160,8 @@ fn parents(findings: &[Finding], must_be_certain: impl Fn(usize) -> bool) -> Vec
     parents
 }
 
-/// Follows the parents of a finding. If they form a circle, the member with the lowest position is the
-/// root.
+/// Follows the parents of a finding. If they form a circle, the member with the lowest position is
+/// the root.
 fn place(position: usize, parents: &[Option<Parent>]) -> Placement {
     let parent_of = |child: usize| parents.get(child).copied().flatten();
     let mut chain = vec![position];

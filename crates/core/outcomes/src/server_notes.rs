@@ -9,7 +9,7 @@ use crate::balancer::BalancerState;
 use crate::board::KnownReport;
 use crate::report::{ActivityReport, Report};
 
-/// The most silent reporters and missing services in a server's notes, which must fit into a report.
+/// The most silent reporters and missing services in the notes, which must fit into a report.
 const SILENT_REPORTS_MAX: usize = 40;
 const MISSING_SERVICES_MAX: usize = 100;
 

@@ -1,8 +1,8 @@
 //! Remembers what was just repaired. Effects outlast their cause by a moment, and this *aftermath*
 //! is no new problem.
 //!
-//! A server sees only samples of the cluster, so it can miss a brief cause altogether. It would then
-//! report the aftermath, after another server has already said that all is well. To prevent that, a
+//! A server sees only samples of the cluster, so it can miss a brief cause altogether. It would
+//! then report the aftermath, after another server has said that all is well. To prevent that, a
 //! server that ignores aftermath first tells the other servers about the repair.
 
 use tribune_outcomes::Repair;

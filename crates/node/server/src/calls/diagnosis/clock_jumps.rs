@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tribune_base::clock::{wall_ms, whole_ms};
 use tribune_diagnosis::DECIDING_SERVERS_MIN;
-use tribune_replica::blocking_reads::ServerAccess as _;
 
 use crate::Server;
 

@@ -210,9 +210,9 @@ const SERVICES: Group = Group {
             kind: "service-failing",
             severity: CriticalIf("the service has no healthy instance left"),
             meaning: "A health check of one or more instances of a service is not passing. A new \
-                or restarted instance has up to 15 seconds to pass before it is reported (a new one \
-                five minutes, while another is usable), unless \
-                requests fail because of it.",
+                or restarted instance has up to 15 seconds to pass before it is reported, unless \
+                requests fail because of it. While another instance is usable, a new one has five \
+                minutes.",
             action: "Fix what the check's output reports. `tribune why service NAME` shows which \
                 instances clients still get.",
             guide: "checks.md",
