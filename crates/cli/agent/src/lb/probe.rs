@@ -11,15 +11,18 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use serde::Serialize;
+use rustls::Error::InvalidCertificate;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, ClientConnection, StreamOwned};
+use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
 use tribune_balancer::matcher::url::Url;
+use tribune_balancer::proxy::is_failure_status;
 use tribune_cli_base::Failure;
 use tribune_client::tls::{Credentials, TlsFiles};
+use tribune_outcomes::probe::{ProbeStep, Stage};
 use tribune_routes::explain::Outcome;
-use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage};
+use tribune_routes::probe::{PROBE_HEADER, PROBLEM_HEADER, STAGE_HEADER, Stage as FrontDoorStage};
 use tribune_routes::report::UrlReport;
 
 /// How long the probe waits at each step. A front door may wait five seconds for the catalog.
@@ -35,54 +38,6 @@ pub(super) struct Probe {
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     /// The whole HTTP request, or `None` if the URL stands for a connection.
     request: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ProbeStep {
-    pub step: Step,
-    pub is_failed: bool,
-    pub detail: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Step {
-    Connect,
-    Tls,
-    Route,
-    Middleware,
-    Instance,
-    /// Everything after the connection, if the front door has not said how far the probe has come.
-    Response,
-}
-
-impl Step {
-    pub fn name(self) -> &'static str {
-        match self {
-            Step::Connect => "connect",
-            Step::Tls => "TLS",
-            Step::Route => "route",
-            Step::Middleware => "middleware",
-            Step::Instance => "instance",
-            Step::Response => "response",
-        }
-    }
-
-    fn passed(self, detail: impl ToString) -> ProbeStep {
-        ProbeStep {
-            step: self,
-            is_failed: false,
-            detail: detail.to_string(),
-        }
-    }
-
-    fn failed(self, detail: impl ToString) -> ProbeStep {
-        ProbeStep {
-            is_failed: true,
-            ..self.passed(detail)
-        }
-    }
 }
 
 impl Probe {
@@ -114,30 +69,30 @@ impl Probe {
         steps
     }
 
-    /// Adds the steps that have passed to `steps`, and returns the last step.
+    /// Adds the steps that have passed to `steps`, and returns the last step. Either variant may
+    /// hold a failed step: `Err` only lets `?` end the probe early.
     fn run(
         &self,
         report: &UrlReport,
         machine: &str,
         steps: &mut Vec<ProbeStep>,
     ) -> Result<ProbeStep, ProbeStep> {
-        let address = listener_address(&report.listen, machine)
-            .map_err(|error| Step::Connect.failed(error))?;
-        let mut socket = connect(address)
-            .map_err(|error| Step::Connect.failed(format!("{address}: {error}")))?;
-        steps.push(Step::Connect.passed(address));
-        let control = socket
-            .try_clone()
-            .map_err(|error| Step::Connect.failed(error))?;
+        let failed = |error: io::Error| ProbeStep::failed(Stage::Tcp, error.to_string());
+        let address = listener_address(&report.listen, machine).map_err(failed)?;
+        let mut socket = connect(address).map_err(|error| {
+            ProbeStep::failed(Stage::Tcp, format!("cannot connect to {address}: {error}"))
+        })?;
+        let control = socket.try_clone().map_err(failed)?;
+        let detail = format!("connected to {address}");
+        steps.push(ProbeStep::passed(Stage::Tcp, detail));
 
         let mut stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(socket),
             Some((config, name)) => {
                 let tls = handshake(config, name, &mut socket)
-                    .map_err(|error| Step::Tls.failed(describe(&error)))?;
-                steps.push(
-                    Step::Tls.passed(format!("the certificate is valid for {}", name.to_str())),
-                );
+                    .map_err(|error| ProbeStep::failed(Stage::Tls, describe(&error)))?;
+                let detail = format!("the certificate is valid for {}", name.to_str());
+                steps.push(ProbeStep::passed(Stage::Tls, detail));
                 Box::new(StreamOwned::new(tls, socket))
             }
         };
@@ -146,7 +101,7 @@ impl Probe {
             return Ok(watch_connection(&mut *stream));
         };
         let response = exchange(&mut *stream, request)
-            .map_err(|error| Step::Response.failed(describe(&error)))?;
+            .map_err(|error| ProbeStep::failed(Stage::Response, describe(&error)))?;
         Ok(response.judge(report, steps))
     }
 }
@@ -212,7 +167,7 @@ fn listener_address(listen: &str, machine: &str) -> io::Result<SocketAddr> {
     if listen.ip().is_unspecified() {
         return Ok(on_machine);
     }
-    // Only an address of this machine can be bound.
+    // Binding succeeds only if `machine` is this machine.
     if UdpSocket::bind((on_machine.ip(), 0)).is_ok() {
         return Ok(listen);
     }
@@ -247,16 +202,21 @@ fn handshake(
 /// Finds out whether the front door keeps a connection open, without sending anything.
 fn watch_connection(stream: &mut dyn Stream) -> ProbeStep {
     match stream.read(&mut [0]) {
-        Ok(1..) => Step::Instance.passed("it sent data"),
-        Err(error) if is_timeout(&error) => Step::Response.passed("the connection stays open"),
-        Ok(0) | Err(_) => Step::Response.failed("the connection was closed without any data"),
+        Ok(1..) => ProbeStep::passed(Stage::Instance, "it sent data"),
+        Err(error) if is_timeout(&error) => {
+            ProbeStep::passed(Stage::Response, "the connection stays open")
+        }
+        Ok(0) | Err(_) => ProbeStep::failed(
+            Stage::Response,
+            "the connection was closed without any data",
+        ),
     }
 }
 
 /// The head of the response to a probe.
 struct Response {
     status: StatusCode,
-    stage: Option<Stage>,
+    stage: Option<FrontDoorStage>,
     /// The front door's own error.
     problem: Option<String>,
 }
@@ -303,7 +263,7 @@ impl Response {
             Some(String::from_utf8_lossy(found.value).into_owned())
         };
         let stage_name = value(STAGE_HEADER).unwrap_or_default();
-        let mut stages = Stage::ALL.into_iter();
+        let mut stages = FrontDoorStage::ALL.into_iter();
         let response = Response {
             status: StatusCode::from_u16(head.code.unwrap_or(0)).map_err(io::Error::other)?,
             stage: stages.find(|stage| stage.as_str() == stage_name),
@@ -315,32 +275,33 @@ impl Response {
     /// Adds the stages that the probe has passed to `steps`, and returns the one where it ended.
     fn judge(self, report: &UrlReport, steps: &mut Vec<ProbeStep>) -> ProbeStep {
         let Response { status, stage, .. } = self;
-        if stage > Some(Stage::Route) {
-            steps.push(Step::Route.passed("found"));
+        let has_passed = |earlier| stage.is_some_and(|last| last > earlier);
+        if has_passed(FrontDoorStage::Route) {
+            steps.push(ProbeStep::passed(Stage::Route, "found"));
         }
-        if stage > Some(Stage::Middleware) {
-            steps.push(Step::Middleware.passed("passed"));
+        if has_passed(FrontDoorStage::Middleware) {
+            steps.push(ProbeStep::passed(Stage::Middleware, "passed"));
         }
         let explanation = &report.explanation;
         let is_fixed_response =
             explanation.outcome == Outcome::Respond && explanation.status == Some(status.as_u16());
         let is_refused = status.as_u16() >= 400 && !is_fixed_response;
         // An application may refuse a path or the method `HEAD`, and still work.
-        let is_broken = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-        let (step, is_failed) = match stage {
-            Some(Stage::Route) => (Step::Route, is_refused),
-            Some(Stage::Middleware) => (Step::Middleware, is_refused),
-            Some(Stage::Instance) => (Step::Instance, is_broken),
-            None => (Step::Response, is_broken && !is_fixed_response),
+        let is_broken = is_failure_status(status);
+        let (last_stage, is_failed) = match stage {
+            Some(FrontDoorStage::Route) => (Stage::Route, is_refused),
+            Some(FrontDoorStage::Middleware) => (Stage::Middleware, is_refused),
+            Some(FrontDoorStage::Instance) => (Stage::Instance, is_broken),
+            None => (Stage::Response, is_broken && !is_fixed_response),
         };
         let detail = match self.problem {
             Some(problem) => format!("{status}: {problem}"),
             None => status.to_string(),
         };
-        ProbeStep {
-            step,
-            is_failed,
-            detail,
+        if is_failed {
+            ProbeStep::failed(last_stage, detail)
+        } else {
+            ProbeStep::passed(last_stage, detail)
         }
     }
 }
@@ -351,9 +312,18 @@ fn is_timeout(error: &io::Error) -> bool {
 
 fn describe(error: &io::Error) -> String {
     if is_timeout(error) {
-        format!("no answer within {STEP_TIME_MAX:?}")
-    } else {
-        error.to_string()
+        return format!("no answer within {STEP_TIME_MAX:?}");
+    }
+    // The TLS library would give these dates in seconds since 1970.
+    let date = |time: &UnixTime| GoTime::from_unix_ms(time.as_secs().saturating_mul(1000));
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            format!("the certificate expired at {}", date(not_after))
+        }
+        Some(InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+            format!("the certificate is not valid until {}", date(not_before))
+        }
+        _ => error.to_string(),
     }
 }
 
@@ -364,18 +334,19 @@ mod tests {
     #[test]
     fn the_stage_and_the_status_decide_which_step_fails() {
         for (status, stage, step, is_failed) in [
-            (404, "route", Step::Route, true),
-            (301, "route", Step::Route, false),
-            (401, "middleware", Step::Middleware, true),
-            (404, "instance", Step::Instance, false),
-            (501, "instance", Step::Instance, false),
-            (502, "instance", Step::Instance, true),
-            (503, "of-a-later-version", Step::Response, true),
+            (404, "route", Stage::Route, true),
+            (301, "route", Stage::Route, false),
+            (401, "middleware", Stage::Middleware, true),
+            (404, "instance", Stage::Instance, false),
+            (501, "instance", Stage::Instance, false),
+            (505, "instance", Stage::Instance, false),
+            (502, "instance", Stage::Instance, true),
+            (503, "of-a-later-version", Stage::Response, true),
         ] {
             let head = format!("HTTP/1.1 {status} X\r\nTribune-Probe-Stage: {stage}\r\n\r\n");
             let (response, _) = Response::parse(head.as_bytes()).unwrap().unwrap();
             let last = response.judge(&UrlReport::default(), &mut Vec::new());
-            assert_eq!((last.step, last.is_failed), (step, is_failed), "{head}");
+            assert_eq!((last.stage, last.has_failed()), (step, is_failed), "{head}");
         }
     }
 
@@ -385,6 +356,17 @@ mod tests {
         assert_eq!(address("0.0.0.0:80"), "127.0.0.7:80");
         assert_eq!(address("192.0.2.1:80"), "192.0.2.1:80");
         assert!(listener_address("127.0.0.1:80", "192.0.2.1").is_err());
+    }
+
+    #[test]
+    fn an_expired_certificate_is_described_with_its_date() {
+        let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let error = io::Error::other(InvalidCertificate(CertificateError::ExpiredContext {
+            time: at(200_000),
+            not_after: at(86_400),
+        }));
+        let expected = "the certificate expired at 1970-01-02T00:00:00Z";
+        assert_eq!(describe(&error), expected);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, shell_word, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_observations::{EXIT_FAILING, format_probe};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
 use tribune_client::api::messages::{
@@ -21,9 +22,10 @@ use tribune_client::api::why::{
     Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval, WhyRuns,
 };
 use tribune_client::raw;
+use tribune_outcomes::probe::ProbeStep;
 use tribune_outcomes::{ServiceObservations, StaleInstance};
 
-use self::observations::{format_probe, format_requests};
+use self::observations::{are_requests_failing, format_activity};
 
 pub const COMMAND: Command = Command {
     name: "why",
@@ -55,8 +57,9 @@ Below the instances, it shows how the service's DNS lookups, routes and mesh
 calls have fared in the last minute.
 
 With -try, the agent also looks the service up at its own DNS port, and opens
-a TCP connection to each of up to 10 instances in the answer. It sends them no
-data. The command exits with 2 if a step fails. The probe needs agent:read.
+a TCP connection to each of up to 10 instances in the answer. The probe sends
+no data, and needs agent:read. The command then exits with 2 if a step fails,
+or if real requests are failing.
 
     $ {program} why service web
     $ {program} why service -tag=v2 web
@@ -81,7 +84,6 @@ data. The command exits with 2 if a step fails. The probe needs agent:read.
 const TTL: &str = "ttl";
 
 const ROUTE: &str = "/v1/agent/why/service/";
-const EXIT_PROBE_FAILED: u8 = 2;
 
 /// The response of the agent. An older agent sends no observations.
 #[derive(Serialize, Deserialize)]
@@ -117,16 +119,25 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     });
 
     let Explanation { why, observations } = explanation;
+    // Without `-try`, the exit code says only whether the service exists.
+    let has_probe_failed = observations.probe.iter().any(ProbeStep::has_failed);
+    let activity = observations.activity.as_ref();
+    let is_failing =
+        has_probe_failed || (wants_probe && activity.is_some_and(are_requests_failing));
     if !why.known {
-        return Err(unknown_service(name, &why));
+        let mut failure = unknown_service(name, &why);
+        if is_failing {
+            failure.code = EXIT_FAILING;
+        }
+        return Err(failure);
+    }
+    if is_failing {
+        return Err(Failure::code(EXIT_FAILING));
     }
     if wants_probe && observations.probe.is_empty() {
         return Err(Failure::text(
             "The agent runs an older version, which cannot send a probe. Ask an upgraded agent",
         ));
-    }
-    if observations.probe.iter().any(|step| step.failure.is_some()) {
-        return Err(Failure::code(EXIT_PROBE_FAILED));
     }
     Ok(())
 }
@@ -181,9 +192,9 @@ fn format_explanation(explanation: &Explanation, datacenter: Option<&str>) -> St
             .copied();
         blocks.push(format_instance(instance, stale, &balancers, datacenter));
     }
-    blocks.extend(observations.activity.as_ref().and_then(format_requests));
+    blocks.extend(observations.activity.as_ref().and_then(format_activity));
     if !observations.probe.is_empty() {
-        blocks.push(format_probe(&observations.probe));
+        blocks.push(format_probe("the agent's machine", &observations.probe));
     }
     blocks.join("\n")
 }
