@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::{Failure, failed};
-use tribune_mesh_model::inspection::{
-    Contact, Inspection, ProbeStep, StepResult, TargetState, UpstreamState,
-};
+use tribune_cli_observations::describe_failed_step;
+use tribune_mesh_model::inspection::{Contact, Inspection, TargetState, UpstreamState};
 use tribune_mesh_model::plan::Target;
 use tribune_mesh_rules::intention::Call;
+use tribune_outcomes::probe::{ProbeStep, StepResult};
 
 use super::catalog::{Catalog, proxy_name};
 use super::source;
@@ -112,7 +112,7 @@ impl SourceProxies {
         self.asked.iter().flat_map(AskedProxy::targets)
     }
 
-    /// Returns the most healthy instances of `target` that one of the proxies knows.
+    /// Returns the highest number of healthy instances of `target` that one of the proxies knows.
     pub fn instances_of(&self, target: &Target) -> usize {
         let is_same = |known: &&TargetState| known.server_name == target.server_name;
         let states = self.targets().map(|known| known.target).filter(is_same);
@@ -137,20 +137,17 @@ impl SourceProxies {
     pub fn check_probes(&self) -> Finding {
         let probes = self.probes();
         for probe in &probes {
-            if let Some(step) = probe.first_step_with(StepResult::Failed) {
-                let stage = step.stage.name();
-                let why = format!("{} fails at {stage}: {}", probe.path(), step.detail);
-                return Finding::Broken(why);
+            if let Some(failure) = describe_failed_step(&probe.steps) {
+                return Finding::Broken(format!("the probe from {}, {failure}", probe.path()));
             }
         }
         if probes.is_empty() {
             return Finding::Nothing;
         }
-        let mut untested = probes
-            .iter()
-            .filter_map(|probe| probe.first_step_with(StepResult::NotTested));
-        Finding::Passed(match untested.next() {
-            Some(step) => format!("got as far as TLS, because {}", step.detail),
+        let mut steps = probes.iter().flat_map(|probe| &probe.steps);
+        let untested = steps.find(|step| step.result == StepResult::NotTested);
+        Finding::Passed(match untested {
+            Some(step) => format!("passed TLS, and could not go further: {}", step.detail),
             None => "reached the application".to_owned(),
         })
     }
@@ -232,15 +229,15 @@ impl AskedProxy {
     fn notes(&self) -> Vec<String> {
         let name = &self.name;
         let in_use = self.targets().filter(|known| known.target.is_in_use);
-        let counts: Vec<String> = in_use
-            .map(|known| format!("{} of {}", known.target.instances, known.target_name()))
-            .collect();
+        let describe = |known: ProxyTarget<'_>| {
+            let count = known.target.instances;
+            let noun = if count == 1 { "instance" } else { "instances" };
+            format!("{count} healthy {noun} of {}", known.target_name())
+        };
+        let counts: Vec<String> = in_use.map(describe).collect();
         let mut notes = Vec::new();
         if !counts.is_empty() {
-            notes.push(format!(
-                "{name} has healthy instances: {}",
-                counts.join(", ")
-            ));
+            notes.push(format!("{name} knows {}", counts.join(", ")));
         }
         if self.inspection.failure.is_some() {
             notes.push(format!("{name} has another problem{}", self.reason()));
@@ -276,10 +273,6 @@ impl Probe {
     /// Names both ends, such as `web-proxy on n1, port 9191, to db in dc1`.
     pub fn path(&self) -> String {
         format!("{}, port {}, to {}", self.proxy, self.port, self.target)
-    }
-
-    fn first_step_with(&self, result: StepResult) -> Option<&ProbeStep> {
-        self.steps.iter().find(|step| step.result == result)
     }
 }
 
