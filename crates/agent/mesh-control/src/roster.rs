@@ -276,6 +276,8 @@ async fn run_rounds(
     mut saved: Vec<ProxyRecord>,
 ) {
     let shared = &memory.roster;
+    // Warn only once while saving keeps failing, because the log may be on the same full disk.
+    let mut has_warned = false;
     loop {
         let round_at_s = now_s();
         shared
@@ -297,10 +299,22 @@ async fn run_rounds(
         if records != saved
             && let Some(path) = path.clone()
         {
-            if let Ok(Some(written)) = spawn_blocking(move || save(&path, records)).await {
-                saved = written;
-            } else {
-                longest_pause = longest_pause.min(WRITE_RETRY_PAUSE);
+            let result = spawn_blocking(move || save(&path, &records).map(|()| records)).await;
+            match result.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
+                Ok(written) => {
+                    saved = written;
+                    has_warned = false;
+                }
+                Err(error) => {
+                    if !has_warned {
+                        tracing::warn!(
+                            %error,
+                            "cannot save the list of proxies: check the agent's disk"
+                        );
+                    }
+                    has_warned = true;
+                    longest_pause = longest_pause.min(WRITE_RETRY_PAUSE);
+                }
             }
         }
 
@@ -331,15 +345,8 @@ fn read_records(path: &Path) -> std::io::Result<Vec<ProxyRecord>> {
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-/// Saves the agent's list of proxies to `path`, and returns the list. If that fails, logs a warning
-/// and returns `None`.
-fn save(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
-    let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
-    if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
-        tracing::warn!(%error, "cannot save the list of proxies: check the agent's disk");
-        return None;
-    }
-    Some(records)
+fn save(path: &Path, records: &[ProxyRecord]) -> std::io::Result<()> {
+    private_file::write(path, &serde_json::to_vec(records)?)
 }
 
 impl ConnectionGuard {
