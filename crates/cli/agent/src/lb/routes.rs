@@ -1,6 +1,8 @@
 //! `lb routes`: lists the routes of each load balancer that has a routing table, and where each
 //! route is declared.
 
+use tribune_api::time::GoTime;
+use tribune_base::clock::now_s;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::visible;
@@ -147,10 +149,11 @@ pub(super) fn certificate(row: &CertificateRow) -> String {
     } else {
         &row.file
     };
-    let expiry = row
-        .expires
-        .as_ref()
-        .map_or("none yet".to_owned(), |time| format!("expires {time}"));
+    let expiry = match row.expires {
+        Some(time) if time < GoTime::from_unix_secs(now_s()) => format!("expired {time}"),
+        Some(time) => format!("expires {time}"),
+        None => "none yet".to_owned(),
+    };
     let problem = if row.problem.is_empty() {
         String::new()
     } else {
@@ -163,4 +166,20 @@ pub(super) fn certificate(row: &CertificateRow) -> String {
 /// and whoever writes those must not be able to forge lines.
 pub(super) fn line(text: &str) -> String {
     format!("{}\n", visible::line(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_whose_time_is_over_has_expired() {
+        for (offset_s, expected) in [(-3600, "expired "), (3600, "expires ")] {
+            let row = CertificateRow {
+                expires: Some(GoTime::from_unix_secs(now_s() + offset_s)),
+                ..CertificateRow::default()
+            };
+            assert!(certificate(&row).contains(expected));
+        }
+    }
 }
