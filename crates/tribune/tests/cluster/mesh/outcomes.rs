@@ -40,6 +40,28 @@ fn a_proxy_whose_token_was_deleted_still_reports_that_and_its_failing_calls() {
 }
 
 #[test]
+fn each_end_of_a_call_reports_what_it_has_seen() {
+    let command = AgentCommand::dev(program_path()).config("connect { run_sidecars = true }");
+    let agent = command.start().unwrap();
+    register(agent.http, "db", json!({ "LocalServicePort": free_port() }));
+    let upstream = register_web(agent.http, "db");
+
+    let call = || drop(send(upstream, "", "GET", "/", ""));
+    let error = await_failing(agent.http, WEB_CALLS, "connection-refused", call);
+    assert!(error.contains("behind db-sidecar-proxy"), "{error}");
+    let error = await_failing(agent.http, WEB_CALLS, "connection-lost", call);
+    assert!(error.contains("calling db in dc1"), "{error}");
+
+    let rows = failing_activities(agent.http);
+    let is_inbound = |row: &&Value| row["Activity"]["IsInbound"] == true;
+    assert_eq!(rows.iter().filter(is_inbound).count(), 1, "{rows:?}");
+    assert!(
+        rows.iter()
+            .all(|row| row["Activity"]["Datacenter"].is_null())
+    );
+}
+
+#[test]
 fn a_sidecar_in_the_agent_reports_a_port_in_use_until_it_is_free() {
     let command = AgentCommand::dev(program_path()).config("connect { run_sidecars = true }");
     let agent = command.start().unwrap();
