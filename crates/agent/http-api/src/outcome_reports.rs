@@ -1,12 +1,14 @@
 //! Sends reports of outcomes to the leader: the agent's own, and those that it passes on for a
 //! balancer. See ADR 45.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_cluster::{ClusterError, OutcomeReport, Signal, SignalOutcome};
-use tribune_outcomes::{REPORT_BYTES_MAX, Report, Reporter, ReporterKind};
+use tribune_cluster::{ClusterError, OutcomeReport, ReportOrder, Signal, SignalOutcome};
+use tribune_outcomes::{REPORT_BYTES_MAX, Report, Reporter};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_state::Caller;
 
@@ -20,12 +22,7 @@ const _: () = assert!(REPORT_BYTES_MAX <= OutcomeReport::JSON_BYTES_MAX);
 
 /// Identifies this agent in its reports.
 pub fn own_reporter(api: &Api) -> Reporter {
-    let node = &api.config.node.name;
-    Reporter {
-        kind: ReporterKind::Agent,
-        node: node.clone(),
-        id: format!("{node} at {}", api.config.network.advertise),
-    }
+    Reporter::agent(&api.config.node.name, api.config.network.advertise)
 }
 
 /// Samples and reports this agent's outcomes until the future is dropped.
@@ -59,8 +56,10 @@ async fn send_if_current(api: &Api, had_leader: &AtomicBool, report: Report) -> 
 
 /// Sends a report to the leader. It carries no token, because a token may be what has failed.
 pub async fn send(api: &Api, report: Report) -> Delivery {
+    let reporter = report.reporter.key();
     let message = OutcomeReport {
-        reporter: report.reporter.key(),
+        order: next_order(&reporter),
+        reporter,
         is_all_clear: !report.promises_another(),
         json: report.into_json().into(),
     };
@@ -69,5 +68,16 @@ pub async fn send(api: &Api, report: Report) -> Delivery {
         Ok(SignalOutcome::Done) => Delivery::Accepted,
         Ok(_) | Err(ClusterError::UnknownRequest) => Delivery::Refused,
         Err(_) => Delivery::Failed,
+    }
+}
+
+/// Numbers the reports that this process sends. Each reporter has its own series, which begins
+/// again with the process.
+fn next_order(reporter: &str) -> ReportOrder {
+    static SERIES: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    static SENT_REPORTS: AtomicU64 = AtomicU64::new(0);
+    ReportOrder {
+        series: SERIES.hash_one(reporter),
+        number: SENT_REPORTS.fetch_add(1, Ordering::Relaxed),
     }
 }

@@ -309,7 +309,8 @@ paths:
       description: |
         `tribune lb` calls this every few seconds. The agent sets the reporter's kind and node, and
         passes the report on to the leader. At most 64 processes can report through one agent.
-        With access control, the agent refuses the anonymous token and its own default token.
+        With access control, the token needs `key:write` on `tribune/certificate-reports/NODE`,
+        where `NODE` is the agent's node.
       requestBody:
         description: One report of at most 48 kB.
         required: true
@@ -877,16 +878,14 @@ components:
     LoadBalancerReceipt:
       type: object
       description: The response to the report of a separate load balancer.
-      required: [IsAccepted, IsRefused, Inquiries]
+      required: [Delivery, Inquiries]
       properties:
-        IsAccepted:
-          type: boolean
-          description: True if the leader has the report.
-        IsRefused:
-          type: boolean
+        Delivery:
+          type: string
           description: >-
-            True if the servers do not accept reports for now, for example because they are too
-            old.
+            `accepted` if the leader has the report, and `failed` if it has not answered.
+            `refused` if the servers do not accept reports for now, for example because they are
+            too old.
         Inquiries:
           type: array
           items:

@@ -1013,6 +1013,9 @@ components:
         ID:
           type: string
           description: Identifies the process, and stays the same when it restarts.
+        Address:
+          type: string
+          description: The IP address that an agent advertises.
     ActivityOutcomes:
       type: object
       description: What has recently happened in one activity.

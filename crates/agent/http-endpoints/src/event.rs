@@ -23,7 +23,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, lookup, options, relay};
 use tribune_http_server::Reply;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, has_acl, is_server};
-use tribune_server::NEW_LEADER_EVENT;
+use tribune_server::{CLOCK_JUMP_EVENT, NEW_LEADER_EVENT};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::backup::tokens::REPORT_EVENT;
 use tribune_state::catalog::ServiceRow;
@@ -189,6 +189,8 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             // A server that is about to restore a snapshot asks which ACL tokens the agents use, so
             // that it can keep those and does not lock the agents out.
             api.security.access.report_request.notify_one();
+        } else if event.name == CLOCK_JUMP_EVENT && is_empty {
+            api.monitoring.clock_comparison_request.notify_one();
         } else if event.name == relay::EVENT && !is_json {
             // The leader holds a request, such as "start maintenance", for the node in the payload.
             let own_name = api.config.node.name.as_bytes();

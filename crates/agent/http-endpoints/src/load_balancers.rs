@@ -12,6 +12,8 @@ use futures_util::future::join_all;
 use hyper::StatusCode;
 use tokio::time::timeout;
 use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, RelayedRequest};
+use tribune_cluster::{ClusterError, Consistency};
+use tribune_diagnosis::balancers::REPORT_PREFIX;
 use tribune_http_api::api::balancers::{parse_question, parse_routes_query};
 use tribune_http_api::api::separate_balancers::Sender;
 use tribune_http_api::{
@@ -19,10 +21,10 @@ use tribune_http_api::{
 };
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
-use tribune_outcomes::{REPORT_BYTES_MAX, Report, ReporterKind};
+use tribune_outcomes::{Cause, REPORT_BYTES_MAX, Report, TokenUse, separate_balancer};
 use tribune_reporting::Delivery;
 use tribune_routes::inquiry::{Answer, FrontDoorList, Inquiry, Receipt};
-use tribune_state::acl::{ANONYMOUS_ID, Caller, Permissions, Resource};
+use tribune_state::acl::{Caller, Denial, Permissions, Resource};
 
 use crate::status::activity;
 
@@ -38,53 +40,102 @@ const NODES_MAX: usize = 64;
 /// Passes the report of a `tribune lb` on to the leader, and returns its open inquiries.
 pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = &api.config.node.name;
-    let permissions = access::permissions(&api, &call.caller).await?;
-    require_own_token(&api, &call.caller, &permissions)?;
+    let balancers = &api.monitoring.separate_balancers;
+    let permissions = match permissions_to_report(&api, &call.caller).await? {
+        Ok(permissions) => Some(permissions),
+        // A process that was reporting when its token was deleted may go on, in order to say so.
+        Err(refusal) if refusal.is_token_gone() && balancers.has_reported(&call.caller) => None,
+        Err(refusal) => return Ok(refusal.into_reply()),
+    };
     let body = call.body.read(REPORT_BYTES_MAX, too_large).await?;
-    let mut report = Report::from_json(&body)
-        .map_err(|error| HttpError::bad(format!("the body is not a report: {error}")))?;
-    if !(1..=ID_BYTES_MAX).contains(&report.reporter.id.len()) {
-        let text = format!("the reporter's ID must have between 1 and {ID_BYTES_MAX} bytes");
-        return Err(HttpError::bad(text));
-    }
-    // A balancer must not be able to speak for an agent, or for another node.
-    report.reporter.kind = ReporterKind::Balancer;
-    report.reporter.node.clone_from(node);
-
+    let mut report = separate_balancer::as_balancer_of(node, parse_report(&body)?);
     let sender = Sender {
         id: report.reporter.id.clone(),
         caller: call.caller,
         address: call.transfer.client.to_canonical(),
         has_front_door: report.balancers.iter().any(|state| state.is_front_door),
-        may_see_urls: permissions.allows(Resource::Agent.read(node)),
+        may_see_urls: permissions
+            .as_ref()
+            .is_some_and(|permissions| permissions.allows(Resource::Agent.read(node))),
     };
-    let balancers = &api.monitoring.separate_balancers;
+    if permissions.is_none() {
+        if !balancers.is_reporting(&sender) {
+            return Err(Denial::UnknownToken.into());
+        }
+        report = separate_balancer::without_token(report);
+    }
+
     balancers.note_report(&sender)?;
     let delivery = timeout(LEADER_WAIT_MAX, outcome_reports::send(&api, report)).await;
     let receipt = Receipt {
-        is_accepted: delivery == Ok(Delivery::Accepted),
-        is_refused: delivery == Ok(Delivery::Refused),
-        inquiries: balancers.take_inquiries(&sender),
+        delivery: delivery.unwrap_or(Delivery::Failed),
+        inquiries: match permissions {
+            Some(_) => balancers.take_inquiries(&sender),
+            None => Vec::new(),
+        },
     };
     Ok(Reply::json(&receipt, api.layout(&call.params)))
 }
 
-/// With access control, refuses the tokens that every caller gets: the anonymous token and the
-/// agent's default token. They often have `node:read`, for DNS.
-fn require_own_token(
+fn parse_report(json: &[u8]) -> Result<Report, HttpError> {
+    let report = Report::from_json(json)
+        .map_err(|error| HttpError::bad(format!("the body is not a report: {error}")))?;
+    if !(1..=ID_BYTES_MAX).contains(&report.reporter.id.len()) {
+        let text = format!("the reporter's ID must have between 1 and {ID_BYTES_MAX} bytes");
+        return Err(HttpError::bad(text));
+    }
+    Ok(report)
+}
+
+/// Returns the caller's permissions if it may report. A report can raise an alarm, so it needs the
+/// same permission as the key in which a balancer can describe its troubles.
+async fn permissions_to_report(
     api: &Api,
     caller: &Caller,
-    permissions: &Permissions,
-) -> Result<(), HttpError> {
-    let is_public = caller.is_anonymous()
-        || permissions.accessor() == ANONYMOUS_ID
-        || *caller == api.security.access.default_token();
-    if api.config.security.acl_enabled && is_public {
-        let text = "Permission denied: a load balancer cannot report with the anonymous token or \
-                    the agent's default token";
-        return Err(HttpError::new(StatusCode::FORBIDDEN, text));
+) -> Result<Result<Permissions, TokenRefusal>, ClusterError> {
+    let node = &api.config.node.name;
+    let unusable = |denial| TokenRefusal {
+        denial,
+        blamed: TokenUse::Balancer,
+    };
+    let lookup = api.cluster.permissions(caller.clone(), Consistency::Stale);
+    let permissions = match lookup.await {
+        Ok(permissions) => permissions,
+        Err(ClusterError::Denied(denial)) => return Ok(Err(unusable(denial))),
+        Err(error) => return Err(error),
+    };
+    let key = format!("{REPORT_PREFIX}{node}");
+    let Err(denial) = permissions.require(Resource::Key.write(&key)) else {
+        return Ok(Ok(permissions));
+    };
+    Ok(Err(match permissions.require(Resource::Node.read(node)) {
+        Ok(()) => TokenRefusal {
+            denial,
+            blamed: TokenUse::Request,
+        },
+        Err(denial) => unusable(denial),
+    }))
+}
+
+/// Why a token may not report.
+struct TokenRefusal {
+    denial: Denial,
+    /// `Balancer` if the token cannot even read the catalog, which `tribune status` then reports.
+    /// Otherwise only this request is refused, and the balancer may well work.
+    blamed: TokenUse,
+}
+
+impl TokenRefusal {
+    fn is_token_gone(&self) -> bool {
+        matches!(self.denial, Denial::UnknownToken)
     }
-    Ok(())
+
+    fn into_reply(self) -> Reply {
+        let cause = Cause::of_denial(&self.denial, self.blamed);
+        let mut reply = Reply::from(HttpError::from(self.denial));
+        reply.failure.get_or_insert_default().cause = cause;
+        reply
+    }
 }
 
 /// Takes the answer of a `tribune lb` to an inquiry.

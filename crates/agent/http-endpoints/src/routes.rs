@@ -378,8 +378,7 @@ routes! {
     "/v1/agent/xds" Quick [GET: Needs(Agent, Read) => mesh::proxy::xds_clients],
     "/v1/agent/load-balancers" Long [GET: Needs(Agent, Read) => agent::load_balancers],
     "/v1/agent/load-balancers/routes" Long [GET: Needs(Agent, Read) => agent::balancer_routes],
-    // A balancer needs no permission to write in order to work, so it needs none to report.
-    "/v1/agent/load-balancers/report" Quick [PUT: Needs(Node, Read) => load_balancers::report],
+    "/v1/agent/load-balancers/report" Quick [PUT: Named(&[Key], Write) => load_balancers::report],
     "/v1/agent/load-balancers/answer/" Long [PUT: Needs(Node, Read) => load_balancers::answer],
     "/v1/agent/services" Long [GET: Rows(Service) => local::services],
     "/v1/agent/service/" Quick [GET: Named(&[Service], Read) => local::service],

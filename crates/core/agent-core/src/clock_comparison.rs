@@ -59,6 +59,11 @@ impl ComparisonSchedule {
         elapsed >= pause || now.wall.abs_diff(expected_wall) >= JUMP_MIN
     }
 
+    /// Makes a comparison due at once, because the leader's clock may have changed.
+    pub fn forget_last(&mut self) {
+        self.last = None;
+    }
+
     /// Records a comparison. `began` is from before the request, so that a jump during the request
     /// makes another comparison due.
     pub fn record(&mut self, began: ClockReading, comparison: Comparison) {
@@ -105,6 +110,19 @@ mod tests {
     #[test]
     fn a_right_clock_is_compared_at_the_start_and_then_rarely() {
         assert_eq!(comparison_times(|_| Some(0)), [0, 700, 1400]);
+    }
+
+    #[test]
+    fn a_comparison_is_due_once_the_last_one_is_forgotten() {
+        let now = ClockReading {
+            monotonic: Duration::ZERO,
+            wall: Duration::ZERO,
+        };
+        let mut schedule = ComparisonSchedule::new(0);
+        schedule.record(now, Comparison::Agrees);
+        assert!(!schedule.is_due(now));
+        schedule.forget_last();
+        assert!(schedule.is_due(now));
     }
 
     #[test]

@@ -147,7 +147,41 @@ pub struct TrafficPair {
 pub struct PairFailure {
     /// When the calls started to fail, as an RFC 3339 timestamp.
     pub failing_since: String,
+    /// How the calls fail, in English.
     pub cause: String,
+    /// The same for programs. An older agent does not send it.
+    #[serde(default)]
+    pub cause_code: Option<CallFailure>,
+}
+
+/// How calls in the mesh fail. This is the public form of [`FailureCause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CallFailure {
+    NoInstance,
+    AtLimit,
+    Unreachable,
+    Timeout,
+    Broken,
+    ApplicationDown,
+    ErrorResponses,
+    /// A failure that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+impl From<FailureCause> for CallFailure {
+    fn from(cause: FailureCause) -> CallFailure {
+        match cause {
+            FailureCause::NoInstance => CallFailure::NoInstance,
+            FailureCause::AtLimit => CallFailure::AtLimit,
+            FailureCause::Unreachable => CallFailure::Unreachable,
+            FailureCause::Timeout => CallFailure::Timeout,
+            FailureCause::Broken => CallFailure::Broken,
+            FailureCause::ApplicationDown => CallFailure::ApplicationDown,
+            FailureCause::ErrorResponses => CallFailure::ErrorResponses,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

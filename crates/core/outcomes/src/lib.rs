@@ -16,9 +16,11 @@ pub mod balancer;
 mod board;
 mod cause;
 mod list;
+pub mod probe;
 mod record;
 mod report;
 mod schedule;
+pub mod separate_balancer;
 mod server_notes;
 mod service_observations;
 mod streak;
@@ -31,6 +33,6 @@ pub use self::record::{Record, Sample};
 pub use self::report::{
     ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, Report, Reporter, ReporterKind,
 };
-pub use self::schedule::{REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
+pub use self::schedule::{Delivery, REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
 pub use self::server_notes::{Repair, ServerNotes};
-pub use self::service_observations::{ProbeStep, ServiceObservations, StaleInstance};
+pub use self::service_observations::{ServiceObservations, StaleInstance};

@@ -1,6 +1,8 @@
 //! The report that a process sends to the servers. It travels as JSON, so that a later version can
 //! add fields, parts and causes.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::activity::{Activity, Part};
@@ -106,13 +108,35 @@ pub struct Reporter {
     /// address, or a balancer's machine and first listener. Two agents may share a node name.
     #[serde(rename = "ID")]
     pub id: String,
+    /// The address that an agent advertises. Other reporters have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }
 
 impl Reporter {
+    pub fn agent(node: &str, address: IpAddr) -> Reporter {
+        Reporter {
+            kind: ReporterKind::Agent,
+            node: node.to_owned(),
+            id: format!("{node} at {address}"),
+            address: Some(address),
+        }
+    }
+
+    /// Describes a `tribune lb` process that reports through the agent of `node`.
+    pub fn balancer(node: &str, id: String) -> Reporter {
+        Reporter {
+            kind: ReporterKind::Balancer,
+            node: node.to_owned(),
+            id,
+            address: None,
+        }
+    }
+
     /// The key under which the leader holds the process's last report. It includes the node, so
     /// that a report through one agent never replaces a report through another.
     pub fn key(&self) -> String {
-        let Reporter { kind, node, id } = self;
+        let Reporter { kind, node, id, .. } = self;
         format!("{kind:?} {node:?} {id}")
     }
 }
@@ -245,14 +269,7 @@ mod tests {
 
     #[test]
     fn no_id_gives_a_reporter_the_key_of_another_node() {
-        let key = |node: &str, id: &str| {
-            let reporter = Reporter {
-                kind: ReporterKind::Balancer,
-                node: node.to_owned(),
-                id: id.to_owned(),
-            };
-            reporter.key()
-        };
+        let key = |node: &str, id: &str| Reporter::balancer(node, id.to_owned()).key();
         assert_ne!(key("a", "edge"), key("b", "edge"));
         assert_ne!(key("a", "b edge"), key("a b", "edge"));
     }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::activity::Activity;
 use crate::report::Report;
 
@@ -13,6 +15,17 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 /// For how long a process keeps saying that its failures are over. Only the leader receives a
 /// report, and a new leader may take over before the other servers have fetched it.
 const ALL_CLEAR_TIME: Duration = Duration::from_secs(12);
+
+/// What happened to a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Delivery {
+    Accepted,
+    /// Nobody answered, so the report is sent again soon.
+    Failed,
+    /// The servers or the agent will not accept a report for now.
+    Refused,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {

@@ -5,6 +5,7 @@
 //! All of these travel as JSON, so that a later version can add fields.
 
 use serde::{Deserialize, Serialize};
+use tribune_outcomes::Delivery;
 
 use crate::explain::Question;
 use crate::report::{ROUTES_PATH, RoutesQuery, RoutesReport, URL_PATH, UrlReport};
@@ -103,13 +104,10 @@ pub struct FrontDoorList<T> {
 }
 
 /// The response of [`REPORT_PATH`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct Receipt {
-    /// True if the leader has the report.
-    pub is_accepted: bool,
-    /// True if the servers will not accept reports for now, for example because they are too old.
-    pub is_refused: bool,
+    pub delivery: Delivery,
     pub inquiries: Vec<OpenInquiry>,
 }
 

@@ -16,7 +16,8 @@ use tribune_storage::DiskError;
 
 /// How long a conflict over the node name must last to count as a failure. After a restart with a
 /// new address, the earlier process holds the name until the gossip pool notices that it is gone.
-const NAME_CONFLICT_TIME_MIN: Duration = Duration::from_secs(10);
+/// Like any failure, it is reported five seconds later.
+const NAME_CONFLICT_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// Why a task of the driver has failed.
 pub(super) enum Setback {

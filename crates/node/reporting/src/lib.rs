@@ -13,11 +13,11 @@ mod sender;
 mod table;
 mod tracker;
 
-pub use tribune_outcomes::{Activity, Cause, Failure, Part, TokenUse};
+pub use tribune_outcomes::{Activity, Cause, Delivery, Failure, Part, TokenUse};
 
 pub use self::io_causes::{cause_of_file, cause_of_io};
 pub use self::port_test::{Port, PortTest};
 pub use self::registry::Outcomes;
-pub use self::sender::{Delivery, keep_reporting};
+pub use self::sender::keep_reporting;
 pub use self::table::{TRACKERS_MAX, TrackerTable};
 pub use self::tracker::Tracker;

@@ -4,22 +4,12 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tribune_base::task::BoxFuture;
-use tribune_outcomes::{REPORT_INTERVAL, Report, Reporter, SAMPLE_INTERVAL, Schedule};
+use tribune_outcomes::{Delivery, REPORT_INTERVAL, Report, Reporter, SAMPLE_INTERVAL, Schedule};
 
 use crate::registry::Outcomes;
 
 /// How long to wait before trying again, if the servers are too old for reports or have no room.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
-
-/// What happened to a report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivery {
-    Accepted,
-    /// Nobody answered, so the report is sent again soon.
-    Failed,
-    /// The servers or the agent will not accept a report for now.
-    Refused,
-}
 
 /// Samples `outcomes` and sends their reports with `send`, until the future is dropped.
 pub async fn keep_reporting<'a>(

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 use tribune_agent_core::clock_comparison::{ClockReading, Comparison, ComparisonSchedule};
 use tribune_base::clock::now_s;
 use tribune_base::entropy::random_u64;
@@ -16,11 +17,14 @@ use tribune_state::Caller;
 /// How often the agent looks for a jump of its clock.
 const READING_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn keep_comparing(cluster: Arc<dyn Cluster>, outcomes: Outcomes) {
+/// `request` is notified when a server's clock has jumped.
+pub async fn keep_comparing(cluster: Arc<dyn Cluster>, outcomes: Outcomes, request: Arc<Notify>) {
     let tracker = outcomes.tracker(Activity::of(Part::Clock));
     let mut schedule = ComparisonSchedule::new(random_u64());
     loop {
-        sleep(READING_INTERVAL).await;
+        if timeout(READING_INTERVAL, request.notified()).await.is_ok() {
+            schedule.forget_last();
+        }
         let now = ClockReading {
             monotonic: since_boot(),
             wall: unix_time(),

@@ -20,6 +20,7 @@ pub fn jobs(api: &Api) -> Vec<Task> {
         jobs.push(boxed(clock::keep_comparing(
             api.cluster.clone(),
             outcomes(),
+            api.monitoring.clock_comparison_request.clone(),
         )));
     }
     if !config.join.agents.is_empty() {

@@ -91,6 +91,8 @@ pub struct Monitoring {
     pub outcomes: Outcomes,
     pub load_balancers: Observers,
     pub separate_balancers: SeparateBalancers,
+    /// Asks a client agent to compare its clock with the leader's.
+    pub clock_comparison_request: Arc<tokio::sync::Notify>,
     pub xds: XdsClients,
     /// The gRPC addresses on which the agent listens. The cell is unset while the agent starts.
     pub grpc_addresses: Arc<std::sync::OnceLock<Vec<ListenAddress>>>,
@@ -108,6 +110,7 @@ impl Monitoring {
             outcomes: load_balancers.outcomes().clone(),
             load_balancers,
             separate_balancers: SeparateBalancers::default(),
+            clock_comparison_request: Arc::default(),
             xds,
             grpc_addresses: Arc::default(),
         }

@@ -88,6 +88,17 @@ impl SeparateBalancers {
         Ok(())
     }
 
+    /// True if any process has recently reported with this token.
+    pub fn has_reported(&self, caller: &Caller) -> bool {
+        let processes = self.processes();
+        processes.iter().any(|known| known.sender.caller == *caller)
+    }
+
+    /// True if this process has recently reported with the same token.
+    pub fn is_reporting(&self, sender: &Sender) -> bool {
+        self.processes().iter().any(|known| known.sender.is(sender))
+    }
+
     /// Returns the inquiries that the process has not received yet.
     pub fn take_inquiries(&self, sender: &Sender) -> Vec<OpenInquiry> {
         let mut processes = self.processes();

@@ -13,6 +13,7 @@ use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 use tribune_http_server::clients::ConnectionLimit;
 use tribune_http_server::{LostConnection, Reply};
+use tribune_outcomes::balancer::REFUSED_REPORTS;
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Tracker, cause_of_io};
 use tribune_routes::inquiry::{ANSWER_PATH, REPORT_PATH};
 
@@ -27,8 +28,6 @@ pub const INTERACTIVE: HeaderName = HeaderName::from_static("x-tribune-interacti
 const ROUTES_ABOUT_TOKEN: [&str; 2] = ["/v1/acl/token/self", "/v1/internal/acl/authorize"];
 /// Commands ask these routes for optional details, and go on if their token may not read them.
 const OPTIONAL_ROUTES: [&str; 2] = ["/v1/agent/self", "/v1/operator/backup"];
-/// `tribune lb` keeps trying to report through these routes, and works even if it may not.
-const BALANCER_ROUTES: [&str; 2] = [REPORT_PATH, ANSWER_PATH];
 /// The requests to these routes contain secrets, which an error message may quote.
 const ROUTES_WITH_SECRETS: [&str; 3] = ["/v1/acl/", "/v1/agent/token/", "/v1/operator/keyring"];
 
@@ -116,7 +115,11 @@ impl RequestOutcomes {
                     return;
                 }
                 route.refusals.get_or_init(|| {
-                    let activity = Activity::of(Part::ApiAccess).named(group(route.pattern));
+                    let name = match route.pattern {
+                        REPORT_PATH => REFUSED_REPORTS,
+                        pattern => group(pattern),
+                    };
+                    let activity = Activity::of(Part::ApiAccess).named(name);
                     self.outcomes.tracker(activity)
                 })
             }
@@ -196,7 +199,7 @@ fn is_refusal(status: StatusCode, cause: &Cause) -> bool {
 fn is_expected_refusal(pattern: &str, cause: &Cause) -> bool {
     let is_token_gone = matches!(cause, Cause::TokenNotFound { .. });
     ROUTES_ABOUT_TOKEN.contains(&pattern)
-        || BALANCER_ROUTES.contains(&pattern)
+        || pattern == ANSWER_PATH
         || (OPTIONAL_ROUTES.contains(&pattern) && !is_token_gone)
 }
 

@@ -17,7 +17,7 @@ use tribune_base::task::boxed;
 use tribune_client::raw::Fetched;
 use tribune_client::{Client, Error};
 use tribune_front_door::ClusterRequest;
-use tribune_outcomes::{Report, Reporter, ReporterKind};
+use tribune_outcomes::{Report, Reporter};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_routes::inquiry::{ANSWER_PATH, OpenInquiry, REPORT_PATH, Receipt};
 
@@ -39,12 +39,9 @@ impl Reports {
     /// `address` is that of the process's first listener.
     pub fn start(client: &Client, observers: &Observers, address: SocketAddr) -> Reports {
         let machine = tribune_os::machine::host_name();
-        let reporter = Reporter {
-            kind: ReporterKind::Balancer,
-            // The agent fills in its own node.
-            node: String::new(),
-            id: format!("{} at {address}", machine.to_string_lossy()),
-        };
+        let id = format!("{} at {address}", machine.to_string_lossy());
+        // The agent fills in its own node.
+        let reporter = Reporter::balancer("", id);
         let (inquiries, received) = mpsc::channel(INQUIRIES_MAX);
         let channel = Arc::new(Channel {
             client: client.clone(),
@@ -128,13 +125,7 @@ impl Channel {
         for inquiry in receipt.inquiries {
             let _ = self.inquiries.try_send(inquiry);
         }
-        if receipt.is_accepted {
-            Delivery::Accepted
-        } else if receipt.is_refused {
-            Delivery::Refused
-        } else {
-            Delivery::Failed
-        }
+        receipt.delivery
     }
 }
 
@@ -147,7 +138,10 @@ fn remedy(status: u16, body: &[u8]) -> Option<&'static str> {
     Some(match String::from_utf8_lossy(body).trim() {
         ACCESS_RESTRICTED => "add this machine to the agent's http_config.allow_write_http_from",
         ENDPOINT_BLOCKED => "the agent's http_config.block_endpoints must not block the reports",
-        _ => "give it its own token, which needs node:read on the agent's node",
+        _ => {
+            "give it a token that may read the catalog, and write the key prefix \
+              tribune/certificate-reports/"
+        }
     })
 }
 

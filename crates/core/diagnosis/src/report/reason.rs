@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
+pub use tribune_mesh_model::traffic::CallFailure;
 use tribune_outcomes::Cause;
-use tribune_state::mesh_traffic::FailureCause;
 
 use super::Names;
 
@@ -250,36 +250,6 @@ pub enum CopyObstacle {
 pub struct Release {
     pub release: String,
     pub nodes: Names,
-}
-
-/// How calls in the mesh fail. This is the public form of [`FailureCause`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CallFailure {
-    NoInstance,
-    AtLimit,
-    Unreachable,
-    Timeout,
-    Broken,
-    ApplicationDown,
-    ErrorResponses,
-    /// A failure that only a later version knows.
-    #[serde(other)]
-    Other,
-}
-
-impl From<FailureCause> for CallFailure {
-    fn from(cause: FailureCause) -> CallFailure {
-        match cause {
-            FailureCause::NoInstance => CallFailure::NoInstance,
-            FailureCause::AtLimit => CallFailure::AtLimit,
-            FailureCause::Unreachable => CallFailure::Unreachable,
-            FailureCause::Timeout => CallFailure::Timeout,
-            FailureCause::Broken => CallFailure::Broken,
-            FailureCause::ApplicationDown => CallFailure::ApplicationDown,
-            FailureCause::ErrorResponses => CallFailure::ErrorResponses,
-        }
-    }
 }
 
 /// What denies calls in the mesh.

@@ -225,6 +225,14 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
 const WITHDRAWN: &str = "the mode is withdrawn";
 const NO_CONSUL: &str = "the gossip pool has no living Consul server";
 
+/// Returns a phrase for the cause of failed requests, such as "the connection is refused".
+pub fn describe_cause(cause: &Cause) -> String {
+    match cause {
+        Cause::Unknown => "the cause is unknown".to_owned(),
+        known => observed(known, ProblemKind::RequestsFailing),
+    }
+}
+
 fn observed(cause: &Cause, kind: ProblemKind) -> String {
     match cause {
         Cause::Unknown => String::new(),

@@ -36,11 +36,7 @@ impl World {
                 recent,
             }),
         };
-        let reporter = Reporter {
-            kind: ReporterKind::Agent,
-            node: node.to_owned(),
-            id: format!("{node} at 10.0.0.1"),
-        };
+        let reporter = Reporter::agent(node, [10, 0, 0, 1].into());
         self.outcomes.reports.push(KnownReport {
             report: Arc::new(Report::new(reporter, vec![activity], Vec::new())),
             age_ms: 0,
@@ -594,21 +590,20 @@ fn the_report_about_a_proxy_does_not_replace_a_worse_note() {
 
 #[test]
 fn a_silent_agent_does_not_run_if_its_node_has_another_address() {
-    for (id, kind, total) in [
-        ("n1 at 10.0.0.1", ReporterKind::Agent, 1),
-        ("n1 at 10.0.0.2", ReporterKind::Agent, 0),
-        ("n1 at fd00::2", ReporterKind::Agent, 0),
-        ("an ID of a later version", ReporterKind::Agent, 1),
-        ("edge at 10.0.0.2", ReporterKind::Balancer, 1),
+    let agent_at = |address: &str| Reporter::agent("n1", address.parse().unwrap());
+    for (reporter, total) in [
+        (agent_at("10.0.0.1"), 1),
+        (agent_at("10.0.0.2"), 0),
+        (agent_at("fd00::2"), 0),
+        (Reporter::balancer("n1", "edge at 10.0.0.2".to_owned()), 1),
     ] {
         let mut world = World::formed();
         world.run_agents(&["n1"]);
         world.set_node("n1", "serfHealth", "passing");
         world.report("n1", Part::Join, "", Cause::NameTaken);
-        world.last_report().reporter.id = id.to_owned();
-        world.last_report().reporter.kind = kind;
+        world.last_report().reporter = reporter.clone();
         world.outcomes.reports[0].is_silent = true;
-        assert_eq!(world.diagnose().total, total, "{id}");
+        assert_eq!(world.diagnose().total, total, "{reporter:?}");
     }
 }
 

@@ -8,7 +8,7 @@ use tribune_sorted::SortedMap;
 
 use crate::clock::whole_ms;
 use crate::request_types::SignalOutcome;
-use crate::request_types::outcomes::{HeldOutcomes, OutcomeReport};
+use crate::request_types::outcomes::{HeldOutcomes, OutcomeReport, ReportOrder};
 
 /// How long every report is held. Each server fetches the reports every five seconds.
 const HOLD_TIME: Duration = Duration::from_secs(20);
@@ -19,13 +19,15 @@ const SILENT_HOLD_TIME: Duration = Duration::from_secs(3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The most bytes that are held. They must fit into one message between servers.
 const HELD_BYTES_MAX: usize = 768 << 10;
-/// The most bytes that are held when a report without failures arrives. Every agent sends one when
-/// it starts, and these must leave room for failures.
+/// An all-clear is dropped once this many bytes are held, unless it ends a failure. Every agent
+/// sends one when it starts, and these must leave room for failures.
 const HELD_BYTES_FOR_ALL_CLEAR_MAX: usize = HELD_BYTES_MAX / 4;
 /// The longest key of a reporter. It holds little more than two host names and an address.
 const REPORTER_BYTES_MAX: usize = 4 << 10;
 /// What a report costs in addition to its reporter and its JSON.
 const REPORT_OVERHEAD_BYTES: usize = 16;
+/// The most series of reports whose latest number is remembered. Each takes about 40 bytes.
+const SERIES_MAX: usize = 50_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeReports {
@@ -33,6 +35,8 @@ pub(crate) struct OutcomeReports {
     /// The last report of each reporter.
     reports: SortedMap<String, HeldReport>,
     held_bytes: usize,
+    /// The latest number in each series of reports, and when it arrived.
+    latest: SortedMap<u64, (u64, Duration)>,
     next_expiry_at: Duration,
     /// Until when the servers are told that a report was refused for lack of room.
     overflow_until: Duration,
@@ -43,6 +47,8 @@ struct HeldReport {
     arrived_at: Duration,
     json: Bytes,
     is_all_clear: bool,
+    /// True if the report has a failure, or says that one has ended.
+    is_news: bool,
 }
 
 impl OutcomeReports {
@@ -62,11 +68,18 @@ impl OutcomeReports {
             return SignalOutcome::NotFound;
         }
         self.expire(now);
+        if !self.advance(now, report.order) {
+            return SignalOutcome::Done;
+        }
+        let mut ends_failure = false;
         if let Some(last) = self.reports.remove(&report.reporter) {
             self.held_bytes -= size_of_report(&report.reporter, &last.json);
+            ends_failure = last.is_news;
         }
+        // The servers remember a failure, so they must learn of its end.
+        let is_news = ends_failure || !report.is_all_clear;
         let held_bytes = self.held_bytes + size_of_report(&report.reporter, &report.json);
-        if report.is_all_clear && held_bytes > HELD_BYTES_FOR_ALL_CLEAR_MAX {
+        if !is_news && held_bytes > HELD_BYTES_FOR_ALL_CLEAR_MAX {
             return SignalOutcome::Done;
         }
         if held_bytes > HELD_BYTES_MAX {
@@ -79,9 +92,21 @@ impl OutcomeReports {
             // The JSON is copied, because it may be a slice of a much larger network buffer.
             json: Bytes::copy_from_slice(&report.json),
             is_all_clear: report.is_all_clear,
+            is_news,
         };
         self.reports.insert(report.reporter.clone(), held);
         SignalOutcome::Done
+    }
+
+    /// Notes a report's number. Returns false if a later report has already arrived.
+    fn advance(&mut self, now: Duration, ReportOrder { series, number }: ReportOrder) -> bool {
+        match self.latest.get(&series) {
+            Some((latest, _)) if *latest >= number => return false,
+            None if number == 0 || self.latest.len() >= SERIES_MAX => return true,
+            _ => {}
+        }
+        self.latest.insert(series, (number, now));
+        true
     }
 
     pub fn list(&mut self, now: Duration) -> HeldOutcomes {
@@ -104,6 +129,8 @@ impl OutcomeReports {
             return;
         }
         self.next_expiry_at = now + EXPIRY_INTERVAL;
+        self.latest
+            .retain(|_, (_, arrived_at)| now.saturating_sub(*arrived_at) < SILENT_HOLD_TIME);
         let has_room = self.held_bytes <= HELD_BYTES_MAX / 2;
         self.reports.retain(|_, held| {
             let hold_time = if has_room && !held.is_all_clear {
@@ -131,6 +158,7 @@ mod tests {
     fn report(number: usize, is_all_clear: bool) -> OutcomeReport {
         OutcomeReport {
             reporter: format!("agent-{number}"),
+            order: ReportOrder::default(),
             json: vec![b' '; 1000].into(),
             is_all_clear,
         }
@@ -175,6 +203,36 @@ mod tests {
         let list = held.list(Duration::from_secs(5));
         let ages_ms: Vec<u64> = list.reports.iter().map(|(age_ms, _)| *age_ms).collect();
         assert_eq!((ages_ms, list.leader_age_ms), (vec![1000], 5000));
+    }
+
+    #[test]
+    fn a_report_that_was_overtaken_is_ignored_however_late_it_arrives() {
+        let numbered = |series, number, is_all_clear| OutcomeReport {
+            order: ReportOrder { series, number },
+            ..report(1, is_all_clear)
+        };
+        let mut held = OutcomeReports::new(Duration::ZERO);
+        held.keep(Duration::ZERO, &numbered(7, 5, true));
+        let later = HOLD_TIME * 2;
+        held.keep(later, &numbered(7, 4, false));
+        assert!(held.list(later).reports.is_empty());
+
+        // The agent has restarted.
+        held.keep(later, &numbered(8, 0, false));
+        assert_eq!(held.list(later).reports.len(), 1);
+    }
+
+    #[test]
+    fn the_end_of_a_failure_is_held_even_while_many_others_go_on() {
+        let now = Duration::ZERO;
+        let mut held = OutcomeReports::new(now);
+        for number in 0..500 {
+            held.keep(now, &report(number, false));
+        }
+        for _ in 0..2 {
+            held.keep(now, &report(0, true));
+            assert_eq!(held.list(now).reports.len(), 500);
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tribune_positional::DeserializePositional;
 pub struct OutcomeReport {
     /// Identifies the process, so that each of its reports replaces the previous one.
     pub reporter: String,
+    pub order: ReportOrder,
     pub json: Bytes,
     /// True if the report only says that there is nothing more to report.
     pub is_all_clear: bool,
@@ -20,10 +21,20 @@ impl OutcomeReport {
     pub const JSON_BYTES_MAX: usize = 48 << 10;
 }
 
+/// The place of a report among those of its reporter. A report can overtake an earlier one, which
+/// a server that hangs passes on much later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
+pub struct ReportOrder {
+    /// A random number for one reporter, which changes when its agent restarts.
+    pub series: u64,
+    /// Grows with each report of the series. No report is earlier than number 0.
+    pub number: u64,
+}
+
 /// The reports that the leader holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldOutcomes {
-    /// The JSON of each report, after the milliseconds since it arrived.
+    /// Pairs of a report's age in milliseconds and its JSON.
     pub reports: Vec<(u64, Bytes)>,
     /// The time since the leader's election, before which it received no reports.
     pub leader_age_ms: u64,

@@ -85,6 +85,7 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
         id: "node-lost".to_owned(),
         reason: "known".to_owned(),
         duration_ms: 60_000,
+        is_for_warnings_only: false,
     };
     let gates = FeatureGatesSet {
         gates: [].into(),

@@ -131,9 +131,9 @@ async fn only_a_lasting_conflict_over_the_name_is_reported() {
     let observed = Observed::start();
     let holder = ([10, 0, 0, 9], 8301).into();
     observed.name_holder.send_replace(Some(holder));
-    assert_eq!(observed.failing_after(14).await, []);
+    assert_eq!(observed.failing_after(9).await, []);
     let expected = [(Part::Join, String::new(), Cause::NameTaken)];
-    assert_eq!(observed.failing_after(8).await, expected);
+    assert_eq!(observed.failing_after(5).await, expected);
 
     observed.name_holder.send_replace(None);
     assert_eq!(observed.failing_after(1).await, []);

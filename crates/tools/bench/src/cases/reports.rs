@@ -15,7 +15,7 @@ use tribune_client_agent::ClientAgent;
 use tribune_cluster::{
     Cluster as _, ClusterError, ClusterStatus as _, OutcomeReport, Signal, SignalOutcome,
 };
-use tribune_outcomes::{Reporter, ReporterKind};
+use tribune_outcomes::Reporter;
 use tribune_state::Caller;
 
 use super::catalog::instance;
@@ -180,13 +180,10 @@ fn shortest_comparison_pause() -> Duration {
 }
 
 async fn send_first_report(agent: &ClientAgent, node: String) -> Result<()> {
-    let reporter = Reporter {
-        kind: ReporterKind::Agent,
-        id: format!("{node} at 127.0.0.1"),
-        node,
-    };
+    let reporter = Reporter::agent(&node, [127, 0, 0, 1].into());
     let message = OutcomeReport {
         reporter: reporter.key(),
+        order: tribune_cluster::ReportOrder::default(),
         is_all_clear: true,
         json: tribune_outcomes::Report::new(reporter, Vec::new(), Vec::new())
             .into_json()

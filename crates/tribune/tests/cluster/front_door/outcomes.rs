@@ -182,7 +182,7 @@ fn a_separate_balancer_says_which_permission_its_reports_need() {
     let listen = format!("-listen={}", new_address());
     let mut lb = start_lb(agent.http, &["-service=web", "-log-level=debug", &listen]);
     for line in [
-        "needs node:read on the agent's node",
+        "write the key prefix tribune/certificate-reports/",
         "sent a report of outcomes",
     ] {
         lb.wait_for_log(line).expect("a line");
@@ -207,33 +207,53 @@ fn a_separate_balancer_names_the_setting_that_refuses_its_reports() {
 }
 
 #[test]
-fn with_access_control_a_report_needs_a_token_that_not_everybody_has() {
+fn a_report_needs_a_write_permission_and_a_deleted_token_can_only_say_that_it_is_gone() {
     let acl = r#"acl {
         enabled = true
-        default_policy = "allow"
+        default_policy = "deny"
         tokens { initial_management = "root" }
     }"#;
     let agent = AgentCommand::dev(program_path()).config(acl).start();
     let agent = agent.expect("the agent starts");
-    let created = eventually(agent.http, "root", "PUT", "/v1/acl/token", "{}");
-    let secret = created["SecretID"].as_str().expect("a secret");
-    let status_with = |token| {
+    let as_root =
+        |method, path: &str, body: &str| eventually(agent.http, "root", method, path, body);
+    let token_with = |name: &str, rules: &str| {
+        let policy = json!({ "Name": name, "Rules": rules });
+        as_root("PUT", "/v1/acl/policy", &policy.to_string());
+        let token = json!({ "Policies": [{ "Name": name }] });
+        as_root("PUT", "/v1/acl/token", &token.to_string())
+    };
+    let report_with = |token: &Value, id: &str| {
+        let secret = token["SecretID"].as_str().expect("a secret");
+        let report = json!({ "Reporter": { "ID": id }, "Balancers": [{ "Address": ":80" }] });
         let path = "/v1/agent/load-balancers/report";
-        let report = r#"{"Reporter": {"ID": "edge"}}"#;
-        let answer = send(agent.http, token, "PUT", path, report);
+        let answer = send(agent.http, secret, "PUT", path, &report.to_string());
         answer.expect("an answer").status
     };
-    assert_eq!(["", "anonymous", secret].map(status_with), [403, 403, 200]);
+    let await_status = |token: &Value, status: u16, pointer: &str, expected: &str| {
+        let waited = wait_until(expected, || {
+            ensure!(report_with(token, "edge") == status);
+            let diagnosis = as_root("GET", "/v1/status/problems", "");
+            ensure!(
+                diagnosis.pointer(pointer) == Some(&json!(expected)),
+                "{diagnosis}"
+            );
+            Ok(())
+        });
+        waited.expect("in time");
+    };
 
-    let default = json!({ "Token": secret }).to_string();
-    eventually(
-        agent.http,
-        "root",
-        "PUT",
-        "/v1/agent/token/default",
-        &default,
-    );
-    assert_eq!(["", secret, "root"].map(status_with), [403, 403, 200]);
+    let reader = token_with("reader", r#"node_prefix "" { policy = "read" }"#);
+    await_status(&reader, 403, "/Caveats/0/Reason", "reports-refused");
+    assert_eq!(as_root("GET", "/v1/status/problems", "")["Status"], "well");
+
+    let rules = r#"key_prefix "tribune/certificate-reports/" { policy = "write" }"#;
+    let writer = token_with("writer", rules);
+    assert_eq!(report_with(&writer, "edge"), 200);
+    let accessor = writer["AccessorID"].as_str().expect("an accessor");
+    as_root("DELETE", &format!("/v1/acl/token/{accessor}"), "");
+    await_status(&writer, 200, "/Problems/0/Kind", "balancer-failing");
+    assert_eq!(report_with(&writer, "another"), 403);
 }
 
 #[test]

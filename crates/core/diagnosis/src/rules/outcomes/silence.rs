@@ -43,19 +43,10 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
 fn is_namesake(reporter: &Reporter, catalog: &CatalogTables) -> bool {
     let node = catalog.node(&reporter.node.as_str().into());
     let registered = node.and_then(|node| node.address.parse::<IpAddr>().ok());
-    match (agent_address(reporter), registered) {
+    match (reporter.address, registered) {
         (Some(own), Some(registered)) => own != registered,
         _ => false,
     }
-}
-
-/// The ID of an agent ends with its advertised address, as in `n1 at 10.0.0.1`.
-fn agent_address(reporter: &Reporter) -> Option<IpAddr> {
-    if reporter.kind != ReporterKind::Agent {
-        return None;
-    }
-    let (_, address) = reporter.id.rsplit_once(' ')?;
-    address.parse().ok()
 }
 
 fn with_running_agent(known: &KnownReport, now_ms: u64) -> Finding {

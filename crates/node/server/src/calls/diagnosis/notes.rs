@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tribune_cluster::{OutcomeReport, Signal};
+use tribune_cluster::{OutcomeReport, ReportOrder, Signal};
 use tribune_diagnosis::report::{Diagnosis, ProblemKind};
 use tribune_outcomes::{KnownReport, Repair, Report, Reporter, ReporterKind, ServerNotes};
 
@@ -65,6 +65,7 @@ pub(super) async fn share(server: &Server, topic: Topic, notes: ServerNotes) {
     };
     let message = OutcomeReport {
         reporter: report.reporter.key(),
+        order: ReportOrder::default(),
         is_all_clear: true,
         json: report.into_json().into(),
     };
