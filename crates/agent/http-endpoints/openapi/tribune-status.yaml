@@ -843,7 +843,8 @@ components:
             One of `permission`, `blocked` (by `block_endpoints`), `no-servers`, `no-leader`,
             `leader-silent`, `old-servers`, `server-behind`, `not-asked` (a datacenter has
             only just joined), `not-reported` (some proxies report no calls) and
-            `too-many-failures`. Later releases may add reasons.
+            `too-many-failures`. A caveat may also have `reports-refused`.
+            Later releases may add reasons.
         Detail:
           type: string
           description: >-
@@ -1012,6 +1013,9 @@ components:
         ID:
           type: string
           description: Identifies the process, and stays the same when it restarts.
+        Address:
+          type: string
+          description: The IP address that an agent advertises.
     ActivityOutcomes:
       type: object
       description: What has recently happened in one activity.

@@ -1,11 +1,14 @@
 //! The report that a process sends to the servers. It travels as JSON, so that a later version can
 //! add fields, parts and causes.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::activity::{Activity, Part};
 use crate::balancer::BalancerState;
 use crate::cause::Failure;
+use crate::server_notes::ServerNotes;
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
@@ -22,6 +25,9 @@ pub struct Report {
     /// The balancers that the process runs. It keeps reporting while it has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancerState>,
+    /// Set only in the reports that servers send for each other.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<ServerNotes>,
 }
 
 impl Report {
@@ -42,6 +48,7 @@ impl Report {
             activities: selected,
             omitted: 0,
             balancers,
+            notes: None,
         }
     }
 
@@ -101,13 +108,35 @@ pub struct Reporter {
     /// address, or a balancer's machine and first listener. Two agents may share a node name.
     #[serde(rename = "ID")]
     pub id: String,
+    /// The address that an agent advertises. Other reporters have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }
 
 impl Reporter {
+    pub fn agent(node: &str, address: IpAddr) -> Reporter {
+        Reporter {
+            kind: ReporterKind::Agent,
+            node: node.to_owned(),
+            id: format!("{node} at {address}"),
+            address: Some(address),
+        }
+    }
+
+    /// Describes a `tribune lb` process that reports through the agent of `node`.
+    pub fn balancer(node: &str, id: String) -> Reporter {
+        Reporter {
+            kind: ReporterKind::Balancer,
+            node: node.to_owned(),
+            id,
+            address: None,
+        }
+    }
+
     /// The key under which the leader holds the process's last report. It includes the node, so
     /// that a report through one agent never replaces a report through another.
     pub fn key(&self) -> String {
-        let Reporter { kind, node, id } = self;
+        let Reporter { kind, node, id, .. } = self;
         format!("{kind:?} {node:?} {id}")
     }
 }
@@ -156,6 +185,10 @@ pub struct Counts {
 }
 
 impl Counts {
+    pub fn fails_at_least_one_in(self, attempts: u64) -> bool {
+        self.failures.saturating_mul(attempts) >= self.attempts
+    }
+
     #[must_use]
     pub fn plus(self, other: Counts) -> Counts {
         Counts {
@@ -178,7 +211,7 @@ pub struct LastFailure {
 pub struct Failing {
     /// The time since the first of the failures.
     pub age_ms: u64,
-    /// The attempts of the last few seconds, which show how large a share fails now.
+    /// The attempts since ten seconds before the last failure. They show how large a share fails.
     pub recent: Counts,
 }
 
@@ -236,14 +269,7 @@ mod tests {
 
     #[test]
     fn no_id_gives_a_reporter_the_key_of_another_node() {
-        let key = |node: &str, id: &str| {
-            let reporter = Reporter {
-                kind: ReporterKind::Balancer,
-                node: node.to_owned(),
-                id: id.to_owned(),
-            };
-            reporter.key()
-        };
+        let key = |node: &str, id: &str| Reporter::balancer(node, id.to_owned()).key();
         assert_ne!(key("a", "edge"), key("b", "edge"));
         assert_ne!(key("a", "b edge"), key("a b", "edge"));
     }
