@@ -45,11 +45,10 @@ async function askWaiting() {
     for (const [key, permission] of waiting) if (key !== keyOf(permission)) waiting.delete(key);
     const batch = [...waiting].slice(0, asksAway() ? QUESTIONS_AWAY_MAX : QUESTIONS_MAX);
     if (batch.length === 0) return;
-    const results = await tryToAuthorize(batch.map(([, permission]) => permission));
+    const { results, isOutage } = await tryToAuthorize(batch.map(([, permission]) => permission));
     const next = new Map(answers.peek());
-    for (const [position, [key]] of batch.entries()) {
-      // Without an answer, pages offer everything, and the real request shows what is wrong.
-      const result = results?.[position] ?? next.get(key)?.isAllowed ?? true;
+    for (const [position, [key, permission]] of batch.entries()) {
+      const result = results?.[position] ?? next.get(key)?.isAllowed ?? guess(permission, isOutage);
       next.delete(key);
       next.set(key, { isAllowed: result, at: Date.now() });
       waiting.delete(key);
@@ -58,15 +57,22 @@ async function askWaiting() {
   }
 }
 
-/** Nothing if the agent does not answer. @param {Permission[]} permissions */
+/** Without an answer, pages offer everything, and the real request shows what is wrong. But during
+ * an outage they offer no change, because it would fail for any token.
+ * @param {Permission} permission @param {boolean} isOutage */
+const guess = ({ Access }, isOutage) => !isOutage || Access === 'read';
+
+/** There are no results if the agent refuses the question, or cannot answer it.
+ * @param {Permission[]} permissions @returns {Promise<{results?: boolean[], isOutage: boolean}>} */
 async function tryToAuthorize(permissions) {
   const secret = token.peek();
-  if (secret === refusedSecret) return undefined;
+  if (secret === refusedSecret) return { isOutage: false };
   try {
-    return await authorize(permissions);
+    return { results: await authorize(permissions), isOutage: false };
   } catch (error) {
-    if (error instanceof ApiError && error.status === 403) refusedSecret = secret;
-    return undefined;
+    const status = error instanceof ApiError ? error.status : 0;
+    if (status === 403) refusedSecret = secret;
+    return { isOutage: !status || status >= 500 };
   }
 }
 

@@ -122,6 +122,20 @@ test('a token sees the buttons for exactly those names that it may write', async
   assert.deepEqual(page.refusals, []);
 });
 
+test('while the agent cannot say what a token may do, pages offer no change', async (t) => {
+  const page = await tab(t, 'nodes', agent.token);
+  await page.route('**/v1/internal/acl/authorize*', (route) =>
+    route.fulfill({ status: 500, body: 'No cluster leader' }),
+  );
+  await page.visit('east/nodes/n1');
+  await page.sees('Sessions');
+  assert(!(await page.buttons()).includes('Maintenance'));
+
+  await page.unrouteAll();
+  await page.visit('east/nodes/n1');
+  await page.getByRole('button', { name: 'Maintenance' }).waitFor();
+});
+
 test('a tab whose token is gone does not keep sending requests that are refused', async (t) => {
   const page = await tab(t, 'missing', '00000000-0000-0000-0000-00000000dead');
   await page.clock.install();

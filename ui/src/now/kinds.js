@@ -93,7 +93,7 @@ function ofDatacenters({ Kind, Datacenter = '', Reason }) {
     case 'copy-differs':
       return {
         what: Reason?.IsDetectedThere
-          ? rich('Some rows that {name} copies from here differ from those here.', { name })
+          ? rich('Some copied rows in {name} differ from those here.', { name })
           : rich('Some copied rows differ from those in {name}.', { name }),
         href,
       };
@@ -170,13 +170,29 @@ function ofServices(problem) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofOutcomes({ Kind, Service = '', Node = '', Nodes, Part = '', Activity = '' }) {
+function ofOutcomes({
+  Kind,
+  Service = '',
+  Node = '',
+  Nodes,
+  Part = '',
+  Activity = '',
+  Datacenter,
+}) {
   const names = Nodes ? nameList(Nodes, bold) : bold(Node);
   const values = { name: bold(Service), names };
   switch (Kind) {
     case 'service-missing':
       return { what: rich('{name} is missing.', values), href: serviceLink(Service) };
     case 'requests-failing':
+      if (Datacenter)
+        return {
+          what: rich('Requests for {name} in {datacenter} fail on {names}.', {
+            ...values,
+            datacenter: bold(Datacenter),
+          }),
+          href: linkIn(Datacenter),
+        };
       return {
         what:
           Part === 'dns'
@@ -284,6 +300,8 @@ function ofFrontDoors(problem) {
   const href = link('balancers/routes');
   switch (Kind) {
     case 'balancer-failing':
+      if (problem.Part === 'api-access')
+        return { what: rich('A load balancer on {names} has no usable token.', values) };
       return {
         what:
           Severity === 'critical'

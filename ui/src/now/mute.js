@@ -16,14 +16,15 @@ const HOUR_MS = 3_600_000;
 const mutePath = (id) => `status/mute${query({ id })}`;
 
 /** @param {Problem} problem @param {View} what */
-function askToMute({ ID }, what) {
+function askToMute({ ID, Severity }, what) {
   let [hours] = MUTE_HOURS;
   ask({
     title: t('Mute this problem?'),
     body: html`
       <p>${what}</p>
       <p>
-        ${t('It stays in the list, but no longer changes the verdict or the exit code of “tribune status”.')}
+        ${t('It stays in the list, but no longer changes the verdict or the exit code of “tribune status”.')}${' '}
+        ${Severity === 'warning' && t('If a warning becomes critical, it is no longer muted.')}
       </p>
       <label>
         ${t('Reason')}
@@ -54,7 +55,7 @@ function askToMute({ ID }, what) {
 }
 
 /** A problem may be muted by itself, with its whole kind, or both. Ending the mute of a kind
- * concerns other problems too, so that needs a second answer.
+ * concerns other problems too, so that asks for a second confirmation.
  * @param {Problem} problem @param {View} what */
 const askToUnmute = ({ ID, Kind }, what) =>
   ask({

@@ -3,7 +3,7 @@ import { token } from '../api.js';
 import { RunningPushes } from '../keys/applied.js';
 import { LatestChanges } from '../keys/versions.js';
 import { html } from '../lib.js';
-import { useLive } from '../live.js';
+import { hasLeader, useLive } from '../live.js';
 import { failingServices } from '../outcomes/failing.js';
 import { Head, note, refusal } from '../parts/basics.js';
 import { pendingPath } from '../parts/pending.js';
@@ -66,8 +66,9 @@ function Tiles({ diagnosis }) {
   const isOperator = may('operator:read');
   const [services, nodes, servers, backup] = useLive(
     [
-      'list/services?fold&limit=1',
-      'list/nodes?limit=1',
+      // Without a leader, the catalog does not learn of failures.
+      hasLeader.value && 'list/services?fold&limit=1',
+      hasLeader.value && 'list/nodes?limit=1',
       isOperator && 'operator/autopilot/state',
       isOperator && 'operator/backup',
     ],

@@ -40,10 +40,22 @@ const spaced = (sentences) => sentences.filter(Boolean).map((text, at) => [at > 
 
 /** @type {ReasonGroup} */
 function observed(reason, problem) {
-  if (reason.Code === 'unknown')
-    return { why: !problem.Error && t('The cause is unknown.'), next: evidence(problem) };
+  const next = nextStep(reason, problem);
+  if (reason.Code === 'unknown') return { why: !problem.Error && t('The cause is unknown.'), next };
   const why = observedCause(reason);
-  return why ? { why, next: remedy(reason, problem) ?? evidence(problem) } : undefined;
+  return why ? { why, next } : undefined;
+}
+
+/** @param {OutcomeCause} cause @param {Problem} problem @returns {View} */
+function nextStep(cause, problem) {
+  const advice = remedy(cause, problem);
+  if (problem.Part !== 'reload') return advice ?? evidence(problem);
+  return spaced([
+    advice ?? t('Fix what the error names.'),
+    t(
+      'Then run “tribune reload” there. Until then, the agent keeps its previous settings, and may not be able to restart.',
+    ),
+  ]);
 }
 
 /** @type {ReasonGroup} */
@@ -171,7 +183,7 @@ function ofServers(reason, { Node = '' }) {
     { name },
   );
   const addServer = t(
-    'Add a server, or keep an odd number, set bootstrap_expect to it, and restart.',
+    'Add a server. If you removed servers on purpose, keep an odd number, lower bootstrap_expect to match, and restart the servers.',
   );
   switch (reason.Code) {
     case 'server-silent':
@@ -349,6 +361,14 @@ function ofRequests(reason, problem) {
           { machine },
         ),
       };
+    case 'agent-left':
+      return {
+        why: t('Its agent has left the cluster, so it gets no updates.'),
+        next: rich(
+          'Start the agent on {machine} again. If the load balancer is gone too, mute this problem.',
+          { machine },
+        ),
+      };
     case 'calls-fail':
       return { why: failedCalls(reason), next: t('Find the step at which the calls fail.') };
     case 'calls-denied':
@@ -400,7 +420,7 @@ function ofDatacenters(reason, { Datacenter = '' }) {
     case 'primary-disputed':
       return {
         why: t('A token or intention that you delete in one keeps working in the other.'),
-        next: t('See which one each names, then finish the move or promote one.'),
+        next: t('See which primary each datacenter names, then finish the move or promote one.'),
       };
     case 'copy-error':
       return { next: findStep };
@@ -491,7 +511,9 @@ function ofMove(reason) {
     : t('Consul’s servers are in the gossip pool.');
   const withdrawn = t('The mode is withdrawn.');
   const noConsul = t('The gossip pool has no living Consul server.');
-  const finish = t('If a move is under way, finish or undo it with tribune migrate run or back.');
+  const finish = t(
+    'If a move is under way, finish it with “tribune migrate run”, or undo it with “tribune migrate back”.',
+  );
   const serve = t('Set serve_consul_agents on every server, and the mode to serving.');
   switch (reason.Code) {
     case 'consul-serves':
@@ -504,7 +526,10 @@ function ofMove(reason) {
       };
     case 'paused':
       return {
-        why: spaced([noConsul, t('This cluster was paused, as it is during a way back.')]),
+        why: spaced([
+          noConsul,
+          t('This cluster is paused, which is a step of “tribune migrate back”.'),
+        ]),
         next: finish,
       };
     case 'no-data':
@@ -536,7 +561,7 @@ function ofMove(reason) {
     case 'consul-competes':
       return {
         why: spaced([
-          !!reason.Servers?.Count && living,
+          living,
           reason.CouldElect
             ? t('They could elect a leader, so this cluster accepts no writes.')
             : t('The requests of the agents that choose them fail.'),
@@ -569,7 +594,7 @@ function ofMove(reason) {
       return {
         why: t('A server has refused its certificate, or refused to sign a new one.'),
         next: t(
-          'After a rebuild, restore the backup. Otherwise, find its name in the servers’ logs.',
+          'If the cluster was rebuilt, restore its backup. Otherwise, search the servers’ logs for the node’s name.',
         ),
       };
   }

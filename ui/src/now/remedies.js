@@ -27,7 +27,7 @@ export function remedy({ Code, Token }, problem) {
   const values = { machine: machineOf(problem) };
   switch (Code) {
     case 'token-not-found':
-      return replaceToken(Token, values);
+      return replaceToken(Token, problem);
     case 'permission-denied':
       return rich('Add the missing permission to that token on {machine}.', values);
     case 'intention-denies':
@@ -37,8 +37,15 @@ export function remedy({ Code, Token }, problem) {
     case 'overloaded':
       return t('Reduce the load, or raise the limit that the error names.');
     case 'connection-refused':
-      if (problem.Kind !== 'requests-failing') return undefined;
-      return t('Make the application listen at the registered address and port, or correct them.');
+    case 'unreachable':
+    case 'timed-out':
+    case 'connection-lost':
+      return repairConnection(Code, problem);
+    case 'certificate-invalid':
+      return rich(
+        'Compare the clock on {machine} with those of the servers. If they agree, replace the certificate.',
+        values,
+      );
     case 'error-status':
       return t('The application’s own log has the details.');
     case 'port-in-use':
@@ -58,10 +65,7 @@ export function remedy({ Code, Token }, problem) {
     case 'file-forbidden':
       return rich('Correct the owner or the mode of the file on {machine}.', values);
     case 'clock-offset':
-      return rich(
-        'Correct the clock on {machine}. Certificates and tokens are checked by it.',
-        values,
-      );
+      return rich('Correct the clock on {machine}. Certificates and tokens expire by it.', values);
     case 'name-taken':
       return t('Give one of the two agents another node_name, and restart it.');
     case 'node-renamed':
@@ -76,17 +80,44 @@ export function remedy({ Code, Token }, problem) {
   }
 }
 
-/** @param {string | undefined} use @param {{machine: View}} values */
-function replaceToken(use, values) {
+/** @param {string} code That of the cause. @param {Problem} problem @returns {View} */
+function repairConnection(code, problem) {
+  const { Kind, Part = '' } = problem;
+  const isRefused = code === 'connection-refused';
+  if (isRefused && Kind === 'requests-failing')
+    return t('Make the application listen at the registered address and port, or correct them.');
+  if (isRefused && Kind === 'calls-failing')
+    return t(
+      'Make the proxy or the application listen at the address in the error. A sidecar connects to its local_service_address, which is 127.0.0.1 by default.',
+    );
+  const isAboutServers =
+    ['no-servers', 'node-cut-off'].includes(Kind) || Part === 'server-connection';
+  if (isAboutServers && code !== 'connection-lost')
+    return rich('See whether the servers run, and whether {machine} can reach their server port.', {
+      machine: machineOf(problem),
+    });
+  if (!isRefused && ['route', 'mesh-calls'].includes(Part))
+    return t('See whether the instance in the error answers requests, and read its log.');
+}
+
+/** @param {string | undefined} use @param {Problem} problem */
+function replaceToken(use, problem) {
+  const values = { machine: machineOf(problem) };
   switch (use) {
     case 'agent':
     case 'dns':
-      return rich('Set a valid token in {setting} on {machine}.', {
+      return rich('Create a token with “{create}”, and set it on {machine} with “{set}”.', {
         ...values,
-        setting: `acl.tokens.${use}`,
+        create: `tribune acl token create ${use === 'dns' ? '-templated-policy=builtin/dns' : '-node-identity=NODE:DATACENTER'}`,
+        set: `tribune acl set-agent-token ${use}`,
       });
     case 'registration':
-      return rich('Register it again on {machine}, with a valid token.', values);
+      return problem.Service
+        ? rich('Register {name} again on {machine}, with a valid token.', {
+            ...values,
+            name: user(problem.Service),
+          })
+        : rich('Register the check again on {machine}, with a valid token.', values);
     case 'balancer':
       return rich('Give the load balancer on {machine} a valid token.', values);
     case 'proxy':

@@ -24,7 +24,8 @@ export const UncheckedAreas = ({ gaps }) =>
 function sentence(gap) {
   const why = reason(gap);
   const isAboutReports =
-    gap.Detail === 'reports' && !['not-asked', 'not-reported'].includes(gap.Reason);
+    gap.Detail === 'reports' &&
+    !['not-asked', 'not-reported', 'reports-refused'].includes(gap.Reason);
   const areas = isAboutReports ? t('the reports of agents and balancers') : areaNames(gap.Areas);
   return why ? rich('{why} Affects: {areas}.', { why, areas }) : user(gap.Summary, 600);
 }
@@ -52,9 +53,13 @@ function reason({ Reason, Detail = '' }) {
     case 'server-behind':
       return t('The server that answers lacks recent changes.');
     case 'not-reported':
-      return rich('Envoy reports no calls, and runs on {name}.', { name });
+      return rich('Envoy (on {name}) does not report its calls.', { name });
     case 'too-many-failures':
-      return t('There is no room for all failures.');
+      return t('There are too many failures to report.');
+    case 'reports-refused':
+      return rich('A load balancer on {name} may not report its failures. Its log says why.', {
+        name,
+      });
     case 'not-asked':
       return rich('The datacenter {name} has not been asked yet.', { name });
   }

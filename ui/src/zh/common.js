@@ -139,8 +139,6 @@ export default {
   'Consul’s servers are in the gossip pool.': 'gossip 池中有 Consul 服务器。',
   'This cluster is in standby, and accepts no writes.': '此集群处于待命状态，不接受写入。',
   'The gossip pool has no living Consul server.': 'gossip 池中没有仍在运行的 Consul 服务器。',
-  'If a move is under way, finish or undo it with tribune migrate run or back.':
-    '如果迁移正在进行，请用 tribune migrate run 或 back 完成或撤销。',
   'Stop them, and keep them from starting again.': '请停止它们，并防止其再次启动。',
   'Not all servers serve Consul’s agents.': '并非所有服务器都为 Consul agent 提供服务。',
   'serve_consul_agents is not set on {names}.': '{names} 上未设置 serve_consul_agents。',
@@ -156,8 +154,6 @@ export default {
   'Consul’s agent on {name} needs a certificate.': '{name} 上的 Consul agent 需要证书。',
   'A server has refused its certificate, or refused to sign a new one.':
     '有服务器拒绝了它的证书，或拒绝为它签发新证书。',
-  'After a rebuild, restore the backup. Otherwise, find its name in the servers’ logs.':
-    '如果服务器是重建的，请恢复其备份。否则，请在服务器日志中查找它的名称。',
   'Move data in with tribune migrate run, or restore a backup and run tribune operator mode -set=serving.':
     '请用 tribune migrate run 迁入数据，或恢复备份后运行 tribune operator mode -set=serving。',
   'If the cluster that you asked is the stray one, stop its servers, and run tribune force-leave for each. Keep the other cluster running.':

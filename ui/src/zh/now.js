@@ -11,8 +11,6 @@ export default {
   'Start or repair it before you stop any other server.': '请先启动或修复它，再停止其他服务器。',
   'The disk of the server {name} needs attention.': '服务器 {name} 的磁盘需要处理。',
   'The datacenter has too few servers.': '此数据中心的服务器过少。',
-  'Add a server, or keep an odd number, set bootstrap_expect to it, and restart.':
-    '请添加一台服务器；或保持奇数台，将 bootstrap_expect 设为该数量，然后重启修改过的服务器。',
   'The node {name} is cut off, so the catalog may be wrong about it.':
     '节点 {name} 与服务器的连接中断，目录中它的信息可能不准确。',
   'At least {n} nodes are cut off, so the catalog may be wrong about them.':
@@ -26,8 +24,6 @@ export default {
   'The datacenters disagree about which is the primary.': '各数据中心认定的主数据中心不一致。',
   'A token or intention that you delete in one keeps working in the other.':
     '在一处删除的令牌或访问意图在另一处仍然有效。',
-  'See which one each names, then finish the move or promote one.':
-    '请查看各自认定的主数据中心，然后完成迁移或提升其中一个。',
   'Copying from the datacenter {name} does not keep up.': '从数据中心 {name} 的复制未能跟上。',
   'Some copied rows differ from those in {name}.': '部分复制的数据与 {name} 中的不一致。',
   'See the rows, and choose which version to keep.': '请查看这些数据，并选择要保留的版本。',
@@ -132,7 +128,6 @@ export default {
   'The leader does not answer.': 'leader 没有响应。',
   'A server runs an older release. Upgrade it.': '有服务器运行着旧版本，请升级。',
   'The server that answers lacks recent changes.': '作出响应的服务器缺少最近的变更。',
-  'Envoy reports no calls, and runs on {name}.': 'Envoy 不报告调用，它运行在 {name} 上。',
   'The datacenter {name} has not been asked yet.': '尚未询问数据中心 {name}。',
   'services': '服务',
   'proxies': '代理',
@@ -162,8 +157,6 @@ export default {
   'Reason': '原因',
   'The clock of {name} differs from the others.': '{name} 的时钟与其他机器不一致。',
   'The disk of the node {name} needs attention.': '节点 {name} 的磁盘需要处理。',
-  'Some rows that {name} copies from here differ from those here.':
-    '{name} 从这里复制的部分数据与这里的不一致。',
   '{name} is missing.': '{name} 不存在。',
   'DNS lookups of {name} fail on {names}.': '{names} 上对 {name} 的 DNS 查询失败。',
   'Requests for {name} fail at a load balancer on {names}.':
@@ -174,6 +167,5 @@ export default {
   '{n} of {total} attempts': '{total} 次尝试中的 {n} 次',
   'Failing now': '当前失败',
   'the reports of agents and balancers': 'agent 和负载均衡器的报告',
-  'There is no room for all failures.': '失败过多，无法全部记录。',
   '{when}, at {end}': '{when}，即 {end}',
 };

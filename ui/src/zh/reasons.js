@@ -116,7 +116,6 @@ export default {
   'The mode is withdrawn.': '模式为 withdrawn。',
   'If the way back is complete, you can stop this cluster’s servers.':
     '如果回退已完成，可以停止此集群的服务器。',
-  'This cluster was paused, as it is during a way back.': '此集群已暂停，回退期间即是如此。',
   'This cluster has received no data.': '此集群尚未收到数据。',
   'Consul’s failed servers may have newer data than this cluster.':
     'Consul 故障的服务器上可能有比此集群更新的数据。',
@@ -156,15 +155,10 @@ export default {
   'Restore the file or the directory on {machine}.': '请恢复 {machine} 上的该文件或目录。',
   'Correct the owner or the mode of the file on {machine}.':
     '请更正 {machine} 上该文件的所有者或权限。',
-  'Correct the clock on {machine}. Certificates and tokens are checked by it.':
-    '请校正 {machine} 上的时钟，证书和令牌的校验都依赖它。',
   'Give one of the two agents another node_name, and restart it.':
     '请为其中一个 agent 换一个 node_name，然后重启它。',
   'Correct what the error names on {machine}.': '请在 {machine} 上更正错误中指出的内容。',
   'Restart that process on {machine}.': '请重启 {machine} 上的该进程。',
-  'Set a valid token in {setting} on {machine}.':
-    '请在 {machine} 上的 {setting} 中设置有效的令牌。',
-  'Register it again on {machine}, with a valid token.': '请在 {machine} 上用有效的令牌重新注册。',
   'Give the load balancer on {machine} a valid token.':
     '请为 {machine} 上的负载均衡器提供有效的令牌。',
   'Restart the proxy on {machine} with a valid token.': '请用有效的令牌重启 {machine} 上的代理。',
@@ -179,4 +173,46 @@ export default {
     '{name} 丢失了数据，或是另一个集群，因此只复制其撤销操作。',
   'Restore the source from a backup, or see the rows and choose which version to keep.':
     '请从备份恢复源数据中心，或查看这些数据并选择要保留的版本。',
+  'Add a server. If you removed servers on purpose, keep an odd number, lower bootstrap_expect to match, and restart the servers.':
+    '添加一台服务器。如果是有意移除服务器，请保持奇数台，相应调低 bootstrap_expect，然后重启服务器。',
+  'See which primary each datacenter names, then finish the move or promote one.':
+    '查看各数据中心认定的主数据中心，然后完成迁移或提升其中一个。',
+  'If the cluster was rebuilt, restore its backup. Otherwise, search the servers’ logs for the node’s name.':
+    '如果集群已重建，请恢复其备份。否则请在服务器日志中搜索该节点的名称。',
+  'If a move is under way, finish it with “tribune migrate run”, or undo it with “tribune migrate back”.':
+    '如果迁移正在进行，请用“tribune migrate run”完成，或用“tribune migrate back”撤销。',
+  'This cluster is paused, which is a step of “tribune migrate back”.':
+    '此集群已暂停，这是“tribune migrate back”的一个步骤。',
+  'Its agent has left the cluster, so it gets no updates.':
+    '其 agent 已离开集群，因此它收不到更新。',
+  'Start the agent on {machine} again. If the load balancer is gone too, mute this problem.':
+    '重新启动 {machine} 上的 agent。如果负载均衡器也已下线，请将此问题静默。',
+  'Fix what the error names.': '修复错误中指出的问题。',
+  'Then run “tribune reload” there. Until then, the agent keeps its previous settings, and may not be able to restart.':
+    '然后在该机器上运行“tribune reload”。在此之前，agent 保留原有设置，并且可能无法重启。',
+  'Correct the clock on {machine}. Certificates and tokens expire by it.':
+    '校正 {machine} 的时钟。证书和令牌是否过期取决于它。',
+  'Compare the clock on {machine} with those of the servers. If they agree, replace the certificate.':
+    '比对 {machine} 与服务器的时钟。如果一致，请更换证书。',
+  'Make the proxy or the application listen at the address in the error. A sidecar connects to its local_service_address, which is 127.0.0.1 by default.':
+    '让代理或应用监听错误中的地址。Sidecar 连接其 local_service_address，默认为 127.0.0.1。',
+  'See whether the servers run, and whether {machine} can reach their server port.':
+    '检查服务器是否在运行，以及 {machine} 能否访问其服务器端口。',
+  'See whether the instance in the error answers requests, and read its log.':
+    '检查错误中的实例是否响应请求，并查看其日志。',
+  'Create a token with “{create}”, and set it on {machine} with “{set}”.':
+    '用“{create}”创建令牌，然后在 {machine} 上用“{set}”设置它。',
+  'Register {name} again on {machine}, with a valid token.':
+    '在 {machine} 上用有效的令牌重新注册 {name}。',
+  'Register the check again on {machine}, with a valid token.':
+    '在 {machine} 上用有效的令牌重新注册该检查。',
+  'Requests for {name} in {datacenter} fail on {names}.':
+    '{names} 上对 {datacenter} 中 {name} 的请求失败。',
+  'A load balancer on {names} has no usable token.': '{names} 上的负载均衡器没有可用的令牌。',
+  'A load balancer on {name} may not report its failures. Its log says why.':
+    '{name} 上的负载均衡器无权报告其失败，原因见其日志。',
+  'If a warning becomes critical, it is no longer muted.': '如果警告升级为严重问题，它将不再静默。',
+  'Envoy (on {name}) does not report its calls.': 'Envoy（位于 {name}）不报告其调用。',
+  'There are too many failures to report.': '失败太多，无法全部报告。',
+  'Some copied rows in {name} differ from those here.': '{name} 中部分复制的数据与此处不同。',
 };
