@@ -11,7 +11,7 @@ use tribune_base::entropy::random_u64;
 use tribune_base::manual::Page;
 use tribune_cloud::SearchLog;
 use tribune_config::{CloudJoin, GossipPool};
-use tribune_gossip::{Members, NodeName};
+use tribune_gossip::{ContactError, ContactErrorKind, Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_ordering::Order as _;
 use tribune_replica::cluster_identity::ClusterId;
@@ -60,7 +60,7 @@ pub enum JoinError {
 pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<NodeName>, JoinError> {
     let joined = gossip.join(&[address.to_string()]).await?;
     match joined.failures.into_iter().next() {
-        Some((_, reason)) => Err(JoinError::NoAnswer(reason)),
+        Some((_, error)) => Err(JoinError::NoAnswer(error.reason)),
         None => Ok(joined.reached.into_iter().next()),
     }
 }
@@ -168,9 +168,9 @@ async fn join_until_answered(
             return Ok(joined.reached);
         };
         if has_warned {
-            tracing::debug!(agent, error, "cannot join an agent");
+            tracing::debug!(agent, error = error.reason, "cannot join an agent");
         } else {
-            warn_of_failed_join(pool, agent, error);
+            warn_of_failed_join(pool, agent, &error.reason);
             has_warned = true;
         }
         sleep(delay).await;
@@ -182,7 +182,8 @@ async fn join_until_answered(
 fn warn_of_silence(gossip: &Gossip, pool: GossipPool, agent: &str) {
     let reason = format!("no answer within {} seconds", SILENCE_MAX.as_secs());
     warn_of_failed_join(pool, agent, &reason);
-    gossip.note_join_failure(agent.to_owned(), reason);
+    let error = ContactError::new(ContactErrorKind::TimedOut, reason);
+    gossip.note_join_failure(agent.to_owned(), error);
 }
 
 fn warn_of_failed_join(pool: GossipPool, agent: &str, error: &str) {
@@ -227,7 +228,8 @@ async fn join_through_cloud(
                 (log.explain(error), delay)
             }
             Err(error) => {
-                gossip.note_join_failure(cloud.to_string(), log.explain(&error));
+                let failure = ContactError::other(log.explain(&error));
+                gossip.note_join_failure(cloud.to_string(), failure);
                 (log.explain(&error), delay.max(error.retry_after()))
             }
         };

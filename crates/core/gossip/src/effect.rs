@@ -93,7 +93,40 @@ pub struct JoinResult {
     pub reached: Vec<NodeName>,
     /// The addresses that could not be joined, each with the reason. An address that leads back to
     /// this node appears neither here nor in `reached`.
-    pub failures: Vec<(String, String)>,
+    pub failures: Vec<(String, ContactError)>,
+}
+
+/// Why an exchange with another node has failed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[error("{reason}")]
+pub struct ContactError {
+    pub kind: ContactErrorKind,
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ContactErrorKind {
+    /// Nothing listens at the address.
+    Refused,
+    /// The network has no route to the address.
+    Unreachable,
+    TimedOut,
+    /// This node's own configuration forbids the address.
+    NotAllowed,
+    Other,
+}
+
+impl ContactError {
+    pub fn new(kind: ContactErrorKind, reason: impl ToString) -> ContactError {
+        ContactError {
+            kind,
+            reason: reason.to_string(),
+        }
+    }
+
+    pub fn other(reason: impl ToString) -> ContactError {
+        ContactError::new(ContactErrorKind::Other, reason)
+    }
 }
 
 /// An event that a program sent to all members.

@@ -15,7 +15,9 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 
 use crate::broadcasts::Topic;
-use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
+use crate::effect::{
+    ContactError, ContactErrorKind, Effect, ExchangeId, JoinId, JoinResult, Notice,
+};
 use crate::member::NodeName;
 use crate::nodes::random_below;
 use crate::state::{Conflict, Join, Purpose, State};
@@ -59,7 +61,8 @@ pub(crate) fn join(state: &mut State, id: JoinId, mut addresses: Vec<SocketAddr>
                 "it is not in {} of this agent",
                 state.allowed_networks.setting
             );
-            result.failures.push((address.to_string(), reason));
+            let error = ContactError::new(ContactErrorKind::NotAllowed, reason);
+            result.failures.push((address.to_string(), error));
         }
     }
 
@@ -188,7 +191,7 @@ fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
 
 /// Handles the outcome of a TCP request that this node sent to another node: either the reply, or
 /// the reason why there is none.
-pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], String>) {
+pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], ContactError>) {
     let Some(purpose) = state.exchanges.open.remove(&id) else {
         return;
     };
@@ -220,7 +223,7 @@ enum Reply {
 enum ExchangeError {
     /// The connection failed or timed out, for the reason that the driver gives.
     #[error("{0}")]
-    NoReply(String),
+    NoReply(ContactError),
     #[error(transparent)]
     InvalidReply(#[from] WireError),
     #[error("the node refuses: {0}")]
@@ -273,10 +276,13 @@ fn on_join_reply(
         match result {
             Ok(Reply::StateOf(partner)) => join.result.reached.push(partner),
             Ok(Reply::Other) => {}
-            Err(error) => join
-                .result
-                .failures
-                .push((address.to_string(), error.to_string())),
+            Err(error) => {
+                let error = match error {
+                    ExchangeError::NoReply(error) => error,
+                    other => ContactError::other(other),
+                };
+                join.result.failures.push((address.to_string(), error));
+            }
         }
     }
     finish_join(state, id);

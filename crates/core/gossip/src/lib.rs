@@ -39,7 +39,9 @@ mod wire;
 pub use self::config::{
     AllowedNetworks, ConfigError, DEFAULT_LABEL, PoolConfig, TagRules, Timing, check_names,
 };
-pub use self::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice, UserEvent};
+pub use self::effect::{
+    ContactError, ContactErrorKind, Effect, ExchangeId, JoinId, JoinResult, Notice, UserEvent,
+};
 pub use self::key_queries::RELAY_FACTOR_MAX;
 pub use self::keyring::{KEYS_MAX, KeyAction, KeyError, Keyring};
 pub use self::member::{Member, MemberEvent, MemberStatus, Members, NodeDescription, NodeName};

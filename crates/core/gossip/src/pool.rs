@@ -12,7 +12,7 @@ use tribune_ordering::Order;
 
 use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
-use crate::effect::{Effect, ExchangeId, JoinId, Notice};
+use crate::effect::{ContactError, Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
 use crate::leave::urgent;
 use crate::member::{Member, NodeDescription, NodeName};
@@ -63,7 +63,7 @@ pub enum Input {
         bytes: Vec<u8>,
     },
     /// The reply to an [`Effect::OpenStream`], or the reason why the exchange failed.
-    Reply(ExchangeId, Result<Vec<u8>, String>),
+    Reply(ExchangeId, Result<Vec<u8>, ContactError>),
     /// Joins the pool through the given addresses. [`Effect::Joined`] reports the result.
     Join(JoinId, Vec<SocketAddr>),
     /// Leaves the pool. The process may exit once [`Effect::Left`] has followed.

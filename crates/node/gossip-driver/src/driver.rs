@@ -285,7 +285,7 @@ impl Driver {
                 let from = self.own_ip;
                 self.exchanges.spawn(boxed(async move {
                     let reply = streams::exchange(from, to, &request, time_max).await;
-                    Input::Reply(id, reply.map_err(|error| error.to_string()))
+                    Input::Reply(id, reply.map_err(Into::into))
                 }));
             }
             Effect::Member(event, member) => {

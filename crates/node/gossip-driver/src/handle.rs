@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tribune_base::task::ask;
 use tribune_gossip::{
-    ConsulEvent, Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent,
+    ConsulEvent, ContactError, Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent,
 };
 use tribune_ordering::CollectOrdered as _;
 use tribune_replica::consul_members::is_consul;
@@ -29,7 +29,7 @@ pub struct PoolHandle {
     pub(super) members: watch::Receiver<Members>,
     pub(super) events: broadcast::Sender<UserEvent>,
     /// The agent that most recently could not be joined, and the reason.
-    pub(super) join_failure: watch::Sender<Option<(String, String)>>,
+    pub(super) join_failure: watch::Sender<Option<(String, ContactError)>>,
 }
 
 impl PoolHandle {
@@ -87,7 +87,7 @@ impl PoolHandle {
     }
 
     /// Returns the agent that most recently could not be joined, and the reason.
-    pub fn join_failure(&self) -> Option<(String, String)> {
+    pub fn join_failure(&self) -> Option<(String, ContactError)> {
         self.join_failure.borrow().clone()
     }
 

@@ -28,7 +28,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::{BoxFuture, boxed, spawn_thread};
 use tribune_gossip::{
-    ConfigError, Input, JoinResult, Member, Members, Pool, PoolConfig, Tags, UserEvent,
+    ConfigError, ContactError, Input, JoinResult, Member, Members, Pool, PoolConfig, Tags,
+    UserEvent,
 };
 use tribune_ordering::CollectOrdered as _;
 
@@ -223,7 +224,7 @@ impl Gossip {
             for agent in agents {
                 match resolve(agent, self.port).await {
                     Ok(found) => addresses.extend(found),
-                    Err(error) => unresolved.push((agent.clone(), error.to_string())),
+                    Err(error) => unresolved.push((agent.clone(), ContactError::other(error))),
                 }
             }
             let mut result = self.send(|answer| Request::Join(addresses, answer)).await?;
@@ -243,8 +244,8 @@ impl Gossip {
 
     /// Records why an agent could not be joined, so that diagnostics can explain why this agent is
     /// alone.
-    pub fn note_join_failure(&self, agent: String, reason: String) {
-        self.handle.join_failure.send_replace(Some((agent, reason)));
+    pub fn note_join_failure(&self, agent: String, error: ContactError) {
+        self.handle.join_failure.send_replace(Some((agent, error)));
     }
 
     /// Leaves the pool gracefully, so that the other agents see this agent as left instead of

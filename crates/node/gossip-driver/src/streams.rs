@@ -17,7 +17,7 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 use tribune_base::task::{TaskSet, boxed};
-use tribune_gossip::{MessageEnd, STREAM_BYTES_MAX};
+use tribune_gossip::{ContactError, ContactErrorKind, MessageEnd, STREAM_BYTES_MAX};
 use tribune_os::net::sockets::canonical;
 use tribune_os::net::tcp::is_client_gone;
 
@@ -142,6 +142,24 @@ pub(super) enum ExchangeError {
     Closed,
     #[error(transparent)]
     Io(io::Error),
+}
+
+impl From<ExchangeError> for ContactError {
+    fn from(error: ExchangeError) -> ContactError {
+        let kind = match &error {
+            ExchangeError::Timeout(_) => ContactErrorKind::TimedOut,
+            ExchangeError::Closed => ContactErrorKind::Other,
+            ExchangeError::Io(error) => match error.kind() {
+                ErrorKind::ConnectionRefused => ContactErrorKind::Refused,
+                ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+                    ContactErrorKind::Unreachable
+                }
+                ErrorKind::TimedOut => ContactErrorKind::TimedOut,
+                _ => ContactErrorKind::Other,
+            },
+        };
+        ContactError::new(kind, error)
+    }
 }
 
 /// Sends a request to another agent and returns its answer. `from` is the address of this agent,

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_gossip::{
-    AllowedNetworks, DEFAULT_LABEL, Effect, Input, Members, Pool, PoolConfig, Tags, Timing,
+    AllowedNetworks, ContactError, DEFAULT_LABEL, Effect, Input, Members, Pool, PoolConfig, Tags,
+    Timing,
 };
 use tribune_ordering::CollectOrdered;
 use tribune_replica::agents;
@@ -119,7 +120,7 @@ impl Node {
         clock: Duration,
         from: SocketAddr,
         bytes: Vec<u8>,
-    ) -> (Result<Vec<u8>, String>, Vec<Effect>) {
+    ) -> (Result<Vec<u8>, ContactError>, Vec<Effect>) {
         let mut effects = self.step(clock, Input::Request { from, bytes });
         let is_answer = |effect: &mut Effect| matches!(effect, Effect::Answer(_));
         let answer = effects.extract_if(.., is_answer).next();
@@ -128,7 +129,7 @@ impl Node {
             _ => None,
         };
         (
-            answer.ok_or_else(|| "the connection was closed".to_owned()),
+            answer.ok_or_else(|| ContactError::other("the connection was closed")),
             effects,
         )
     }

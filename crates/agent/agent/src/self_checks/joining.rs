@@ -4,21 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_gossip::ContactErrorKind;
 use tribune_membership::LanPool;
 use tribune_reporting::{Activity, Cause, Outcomes, Part};
 
 /// How often the agent looks at the last error of its attempts to join.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns once a join is answered or the pool has another member, which ends the failure.
+/// Returns once a join is answered or the pool has another member. That drops the tracker, and so
+/// ends the failure.
 pub async fn report(pool: Arc<LanPool>, outcomes: Outcomes) {
     let tracker = outcomes.tracker(Activity::of(Part::Join));
     let mut members = pool.watch();
     let failures = async {
         loop {
-            // Gossip passes on its errors only as text, so they prove no cause.
-            if let Some(reason) = pool.why_alone() {
-                tracker.failed(Cause::Unknown, &reason);
+            if let Some(error) = pool.join_failure() {
+                tracker.failed(cause_of(error.kind), &error);
             }
             sleep(RECORD_INTERVAL).await;
         }
@@ -27,5 +28,15 @@ pub async fn report(pool: Arc<LanPool>, outcomes: Outcomes) {
         () = failures => {}
         () = pool.answered() => {}
         _ = members.wait_for(|members| members.len() > 1) => {}
+    }
+}
+
+fn cause_of(kind: ContactErrorKind) -> Cause {
+    match kind {
+        ContactErrorKind::Refused => Cause::ConnectionRefused,
+        ContactErrorKind::Unreachable => Cause::Unreachable,
+        ContactErrorKind::TimedOut => Cause::TimedOut,
+        ContactErrorKind::NotAllowed => Cause::InvalidConfiguration,
+        ContactErrorKind::Other => Cause::Unknown,
     }
 }

@@ -10,7 +10,7 @@ mod tests;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_config::runtime::JoinConfig;
 use tribune_config::{GossipPool, RuntimeConfig};
 use tribune_gossip::{
-    AllowedNetworks, Member, MemberStatus, Members, NodeDescription, NodeName, PoolConfig, Tags,
-    Timing, UserEvent,
+    AllowedNetworks, ContactError, Member, MemberStatus, Members, NodeDescription, NodeName,
+    PoolConfig, Tags, Timing, UserEvent,
 };
 use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::LAN;
@@ -68,6 +68,7 @@ pub struct LanPool {
     /// The data directory, or `None` if the agent stores nothing on disk or gossip is disabled.
     pub(crate) data_dir: Option<PathBuf>,
     rejoins_after_leave: bool,
+    is_leaving: AtomicBool,
     /// The Lamport time of the next user event. It is used only if gossip is disabled.
     event_time: AtomicU64,
     /// True once a join has been answered, whether it came from `retry_join` or from an operator's
@@ -156,6 +157,7 @@ impl LanPool {
             name: config.node.name.clone(),
             tags: OwnTags::new(own_tags).into(),
             rejoins_after_leave: config.join.rejoins_after_leave,
+            is_leaving: AtomicBool::new(false),
             event_time: AtomicU64::new(EVENT_TIME_FIRST),
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
@@ -409,7 +411,12 @@ impl LanPool {
     /// Explains why this agent knows no other agent. Returns `None` if it does know some, or if no
     /// attempt to join has failed.
     pub fn why_alone(&self) -> Option<String> {
-        let (agent, reason) = self.handle()?.join_failure()?;
+        self.join_failure().map(|failure| failure.reason)
+    }
+
+    /// Like [`LanPool::why_alone`], but also says what kind of failure it is.
+    pub fn join_failure(&self) -> Option<ContactError> {
+        let (agent, ContactError { kind, reason }) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
         let advice = if is_datacenter_mismatch(&reason) {
             ". All agents of a pool need the same datacenter: correct it, or retry_join".to_owned()
@@ -418,7 +425,8 @@ impl LanPool {
         } else {
             String::new()
         };
-        is_alone.then(|| format!("this agent cannot join {agent}: {reason}{advice}"))
+        let reason = format!("this agent cannot join {agent}: {reason}{advice}");
+        is_alone.then_some(ContactError { kind, reason })
     }
 
     /// Joins the pool of another agent.
@@ -504,6 +512,7 @@ impl LanPool {
     /// few seconds. Unless `rejoin_after_leave` is set, the agent forgets the other members, and
     /// its next start joins only the configured agents.
     pub async fn leave(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
         let Some(gossip) = &self.gossip else { return };
         // Leaving fails only if another caller has already made this agent leave.
         let has_left = gossip.leave().await.is_ok();
@@ -513,6 +522,11 @@ impl LanPool {
             })
             .await;
         }
+    }
+
+    /// True once this agent has begun to leave the pool.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
     }
 }
 

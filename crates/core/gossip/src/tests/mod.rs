@@ -415,7 +415,7 @@ fn another_spelling_of_a_name_does_not_join() {
     let at = world.add(pool, address(9));
     world.join(at, 0);
     world.run(seconds(5.0));
-    let (_, reason) = &world.nodes[at].joins[0].failures[0];
+    let reason = &world.nodes[at].joins[0].failures[0].1.reason;
     assert_eq!(
         reason,
         "the node refuses: N1 has the same name as n1, apart from case"
@@ -463,7 +463,10 @@ fn a_node_whose_tags_break_a_rule_does_not_join() {
         world.join(at, 0);
         world.run(seconds(5.0));
         let failures = world.nodes[at].joins.last().unwrap().failures.clone();
-        let reasons: Vec<_> = failures.into_iter().map(|(_, reason)| reason).collect();
+        let reasons: Vec<_> = failures
+            .into_iter()
+            .map(|(_, error)| error.reason)
+            .collect();
         let expected = format!("the node refuses: {refusal}");
         assert_eq!(
             reasons,
@@ -523,7 +526,7 @@ fn only_nodes_of_allowed_networks_take_part() {
             (1, "it is not in networks of this agent"),
             (4, "the node refuses: 10.0.0.4 is not in its networks"),
         ] {
-            let (_, reason) = &world.nodes[at].joins.last().unwrap().failures[0];
+            let reason = &world.nodes[at].joins.last().unwrap().failures[0].1.reason;
             assert_eq!(reason, expected);
         }
     }
@@ -729,7 +732,7 @@ fn other_pools_change_nothing() {
         );
     }
     // Those who could know it learn the reason.
-    let reason = |at: usize| world.nodes[at].joins[0].failures[0].1.clone();
+    let reason = |at: usize| world.nodes[at].joins[0].failures[0].1.reason.clone();
     assert!(reason(3).contains("this agent has no key"), "{}", reason(3));
     assert!(
         reason(2).contains("a different gossip key"),

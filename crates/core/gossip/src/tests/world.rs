@@ -9,7 +9,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::wire::message::Alive;
 use crate::wire::stream::{NodeState, PushPull, State, StreamMessage};
-use crate::*;
+use crate::{ContactError, *};
 
 pub struct World {
     seed: u64,
@@ -71,7 +71,7 @@ enum Event {
     Reply {
         to: usize,
         id: ExchangeId,
-        reply: Result<Vec<u8>, String>,
+        reply: Result<Vec<u8>, ContactError>,
     },
 }
 
@@ -280,14 +280,14 @@ impl World {
                         bytes,
                     });
                 } else {
-                    let reply = Err("no connection".into());
+                    let reply = Err(ContactError::other("no connection"));
                     self.schedule_after(time_max, Event::Reply { to: at, id, reply });
                 }
             }
             Effect::Answer(answer) => {
                 let (to, id) = asker.unwrap();
                 node.sent_bytes += answer.as_ref().map_or(0, Vec::len);
-                let reply = answer.ok_or_else(|| "closed".into());
+                let reply = answer.ok_or_else(|| ContactError::other("closed"));
                 self.schedule(Event::Reply { to, id, reply });
             }
             Effect::Member(event, member) => {

@@ -115,11 +115,15 @@ async fn a_failed_join_says_why() {
     assert_eq!(failures.len(), 3);
     let port = at_one.rsplit_once(':').unwrap().1;
     assert!(
-        failures[&format!("127.0.6.13:{port}")].contains("refused"),
+        failures[&format!("127.0.6.13:{port}")]
+            .reason
+            .contains("refused"),
         "{failures:?}"
     );
     assert!(
-        failures[&at_two.to_string()].contains("a different label"),
+        failures[&at_two.to_string()]
+            .reason
+            .contains("a different label"),
         "{failures:?}"
     );
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Tags};
+use tribune_gossip::{ContactError, Effect, ExchangeId, Input, JoinId, Tags};
 use tribune_replica::cluster_identity::CLUSTER;
 use tribune_replica::{Input as ReplicaInput, agents};
 
@@ -32,7 +32,7 @@ pub enum GossipInput {
         id: ExchangeId,
         bytes: Vec<u8>,
     },
-    Reply(ExchangeId, Result<Vec<u8>, String>),
+    Reply(ExchangeId, Result<Vec<u8>, ContactError>),
 }
 
 fn address(machine: &Machine) -> SocketAddr {
@@ -99,7 +99,10 @@ pub fn step(world: &mut World, machine: usize, input: GossipInput) -> RuleResult
             let from = address(&world.machines[asker]);
             let answer =
                 node(world, machine).map(|node| node.answer(now - node.since, from, bytes));
-            let refused = (Err("the connection was refused".to_owned()), Vec::new());
+            let refused = (
+                Err(ContactError::other("the connection was refused")),
+                Vec::new(),
+            );
             let (reply, effects) = answer.unwrap_or(refused);
             for effect in effects {
                 carry_out(world, machine, effect);
@@ -189,7 +192,8 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) {
                     .after(DELAY, Event::Packet { machine: to, input });
             }
             None => {
-                let reply = GossipInput::Reply(id, Err("the connection was refused".to_owned()));
+                let reply =
+                    GossipInput::Reply(id, Err(ContactError::other("the connection was refused")));
                 world.after(machine, DELAY, ProcessEvent::Gossip(reply));
             }
         },

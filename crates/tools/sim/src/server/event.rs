@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use tribune_agent_core::server_failover::ConnectionId;
-use tribune_gossip::ExchangeId;
+use tribune_gossip::{ContactError, ExchangeId};
 use tribune_replica::RequestId;
 
 use crate::server::agents::message::{AgentRequest, ServerAnswer};
@@ -134,7 +134,7 @@ pub enum GossipEvent {
         bytes: Vec<u8>,
     },
     /// A request has its answer or has failed.
-    Reply(ExchangeId, Result<Vec<u8>, String>),
+    Reply(ExchangeId, Result<Vec<u8>, ContactError>),
     /// The process joins this server.
     Join(Machine),
     /// The process leaves the pool.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_gossip::{Effect, ExchangeId, Input, JoinId, Member, MemberEvent};
+use tribune_gossip::{ContactError, Effect, ExchangeId, Input, JoinId, Member, MemberEvent};
 use tribune_replica::cluster_identity::{CLUSTER, ClusterTag};
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{Input as ReplicaInput, agents};
@@ -177,7 +177,7 @@ fn answer(
     let now = world.now();
     let from = address(world, asker);
     let clock = host(world, machine).clock(now);
-    let mut reply = Err("the connection was refused".to_owned());
+    let mut reply = Err(ContactError::other("the connection was refused"));
     if let Some(node) = &mut world.nodes[machine] {
         let (answer, effects) = node.answer(clock, from, bytes);
         reply = answer;
@@ -249,7 +249,7 @@ fn carry_out(world: &mut World, machine: Machine, effect: Effect) -> RuleResult 
                 let host = host(world, machine);
                 (host.until(time_max), host.epoch)
             };
-            let timeout = GossipEvent::Reply(id, Err("no answer in time".to_owned()));
+            let timeout = GossipEvent::Reply(id, Err(ContactError::other("no answer in time")));
             after(world, machine, time_max, timeout);
             if let Some(to) =
                 machine_at(world, to).filter(|to| world.network.connects(machine, *to))
