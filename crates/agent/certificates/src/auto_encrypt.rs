@@ -161,10 +161,15 @@ impl AutoEncrypt {
             // If a renewal fails while the cluster is down, the certificate is not the problem.
             let is_refused = matches!(error, NoCertificate::Refused(..));
             if is_refused || !self.has_valid_certificate() || self.agent.contact().known_leader {
-                let failure = Failure {
-                    cause: self.cause_of(&error).await,
-                    error: format!("this agent cannot get a certificate: {error}"),
+                let cause = self.cause_of(&error).await;
+                // A server takes an agent with an unknown token for a new one, and says that its
+                // name is taken. That would mislead the operator.
+                let reason = match cause {
+                    Cause::TokenNotFound { .. } => "the servers do not know its token".to_owned(),
+                    _ => error.to_string(),
                 };
+                let error = format!("this agent cannot get a certificate: {reason}");
+                let failure = Failure { cause, error };
                 self.report(tracker, failure);
             }
             if delay > SILENT_DELAY_MAX && logged_reason != error.reason() {

@@ -170,6 +170,14 @@ impl AntiEntropy {
         self.queue.insert(position, item);
     }
 
+    /// Exchanges the positions of two queued items.
+    fn swap(&mut self, first: (QueuePosition, Item), second: (QueuePosition, Item)) {
+        for (position, item) in [(first.0, second.1), (second.0, first.1)] {
+            self.positions.insert(item.clone(), position);
+            self.queue.insert(position, item);
+        }
+    }
+
     /// Makes `items` the content of the queue. Those that are already queued keep their positions.
     fn queue_exactly(&mut self, items: SortedSet<Item>) {
         self.queue.retain(|_, item| items.contains(item));
@@ -525,6 +533,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     differs.extend(sync.uncertain.iter().cloned());
     differs.extend(changed_meanwhile);
     sync.queue_exactly(differs);
+    queue_missing_services_first(state, snapshot);
     if node.is_none() {
         queue_node_first(state);
     }
@@ -546,6 +555,28 @@ fn on_name_taken(state: &mut State, address: String) {
     }
     state.sync.reads_first = true;
     compare_after_failure(state);
+}
+
+/// Moves each service that the catalog lacks in front of its queued checks, because the servers
+/// refuse a check whose service they do not know.
+fn queue_missing_services_first(state: &mut State, snapshot: &CatalogSnapshot) {
+    let in_catalog: SortedSet<&ServiceId> = snapshot.services.iter().map(|row| &row.id).collect();
+    let sync = &mut state.sync;
+    for (position, item) in sync.queue.clone() {
+        let Item::Check(id) = &item else { continue };
+        let Some(check) = state.checks.get(id) else {
+            continue;
+        };
+        if in_catalog.contains(&&check.persisted.service) {
+            continue;
+        }
+        let service = Item::Service(check.persisted.service.clone());
+        if let Some(&service_position) = sync.positions.get(&service)
+            && service_position > position
+        {
+            sync.swap((position, item), (service_position, service));
+        }
+    }
 }
 
 /// Makes sure that the node is written to the catalog first, if the next queued service or check

@@ -540,3 +540,25 @@ proptest! {
         prop_assert_eq!(world.proposals, written);
     }
 }
+
+#[test]
+fn a_removed_node_gets_its_services_back_before_their_checks() {
+    let mut world = World::new();
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        let body = format!(r#"{{"Name":"{name}","Token":"{name}","Check":{{"TTL":"1h"}}}}"#);
+        world.register(&body).unwrap();
+    }
+    world.run_for(1.0);
+    world.external_write(CatalogCommand::Deregister(Deregister {
+        node: "node1".into(),
+        ..Deregister::default()
+    }));
+    world.cluster = Cluster::Refuses;
+    world.ttl("service:a", "passing", "").unwrap();
+    world.cluster = Cluster::Accepts;
+
+    world.run_for(1.1);
+    let (services, checks) = ids(&world);
+    assert_eq!((services.len(), checks.len()), (names.len(), names.len()));
+}

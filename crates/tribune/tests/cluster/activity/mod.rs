@@ -2,6 +2,7 @@
 
 mod channel;
 mod debug_log;
+mod own_node;
 mod serving;
 mod why_service;
 
