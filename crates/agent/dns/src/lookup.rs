@@ -42,9 +42,8 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     let local = local_name(&request.name, &source.config);
     debug!(
         request = %request.label(source.client),
-        name = %request.name,
+        name = logged_name(request, local.as_ref().map(|local| &local.lookup)),
         qtype = request.qtype,
-        lookup = ?local.as_ref().map(|local| &local.lookup),
         token = source.token_origin(),
         has_leader = !source.is_stale,
         "looking up a DNS question"
@@ -96,7 +95,7 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
     if !needs.is_empty() {
         debug!(
             request = %request.label(source.client),
-            ?needs,
+            reads = needs.len(),
             "asking the servers, because the agent lacks the data for a DNS answer"
         );
         return LookupResult::Missing {
@@ -125,7 +124,7 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Look
         "answered a DNS question"
     );
     let outcomes = &source.outcomes;
-    let tracker = outcomes.count_answer(request, &local.lookup, selection, source);
+    let tracker = outcomes.count_answer(request, &local.lookup, reply.code, selection, source);
     if let Some(mut cache_source) = cache_source {
         cache_source.tracker = tracker;
         return LookupResult::Instances(reply, cache_source);
@@ -165,11 +164,21 @@ fn why_failed(source: &Source) -> Failure {
     }
 }
 
+/// Returns the name of a question for the log. That of a prepared query is left out, because it
+/// would let the reader use the query's stored token.
+fn logged_name(request: &Request, lookup: Option<&Lookup>) -> String {
+    match lookup {
+        Some(Lookup::Prepared(_)) => "a prepared query".to_owned(),
+        Some(Lookup::Elsewhere(_, lookup)) => logged_name(request, Some(lookup)),
+        _ => request.name.to_string(),
+    }
+}
+
 /// Counts a failed lookup, and returns the reply SERVFAIL.
 fn fail(request: &Request, lookup: &Lookup, failure: &Failure, source: &Source) -> Reply {
     debug!(
         request = %request.label(source.client),
-        name = %request.name,
+        name = logged_name(request, Some(lookup)),
         reason = failure.error,
         "a DNS query failed"
     );

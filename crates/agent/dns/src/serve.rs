@@ -70,9 +70,13 @@ pub async fn open(
     let (sender, receiver) = watch::channel(config.clone());
     let (mut responder, empty_answers) =
         Responder::new(cluster, access, receiver, registry, outcomes);
-    responder.federation = Some(federation);
+    responder.federation = Some(federation.clone());
     let lookups = responder.outcomes.clone();
-    let explaining = async move { lookups.explain_empty_answers(empty_answers).await };
+    let explaining = async move {
+        lookups
+            .explain_empty_answers(empty_answers, Some(&federation))
+            .await
+    };
     let ending = shutdown.clone();
     tasks.spawn_on(
         boxed(async move {

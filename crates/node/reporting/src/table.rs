@@ -81,6 +81,15 @@ impl<K: Hash + Eq, V: From<Tracker> + AsRef<Tracker>> TrackerTable<K, V> {
         state.entries.get(key).map(count)
     }
 
+    pub fn remove<Q>(&self, key: &Q)
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        state.entries.remove(key);
+    }
+
     #[cold]
     fn insert(&self, key: K, activity: Activity) {
         let names = [&activity.service, &activity.name, &activity.datacenter];

@@ -16,6 +16,7 @@ pub struct Tracker {
 
 #[derive(Debug)]
 struct Shared {
+    activity: Activity,
     /// The successes since the last sample.
     successes: AtomicU64,
     state: Mutex<State>,
@@ -26,7 +27,7 @@ struct State {
     /// The failures since the last sample.
     failures: u64,
     last_failure: Option<Failure>,
-    /// The value of `successes` at the time of `last_failure`.
+    /// The value of `successes` at the time of `last_failure`, or 0 if there was no failure.
     successes_before_failure: u64,
     record: Record,
 }
@@ -37,15 +38,20 @@ impl Tracker {
             failures: 0,
             last_failure: None,
             successes_before_failure: 0,
-            record: Record::new(activity),
+            record: Record::new(activity.clone()),
         };
         let shared = Shared {
+            activity,
             successes: AtomicU64::new(0),
             state: Mutex::new(state),
         };
         Tracker {
             shared: Arc::new(shared),
         }
+    }
+
+    pub fn activity(&self) -> &Activity {
+        &self.shared.activity
     }
 
     #[inline]
@@ -72,7 +78,7 @@ impl Tracker {
     }
 
     /// Adds outcomes that were counted elsewhere, such as in a proxy. `last_failure` describes the
-    /// last of the failures, which count as later than the successes.
+    /// last of the failures, which are taken to have happened after the successes.
     pub fn add(&self, counts: Counts, last_failure: Option<Failure>) {
         let mut state = self.state();
         let successes = counts.attempts.saturating_sub(counts.failures);
@@ -92,13 +98,14 @@ impl Tracker {
         let mut state = self.state();
         let successes = self.shared.successes.swap(0, Ordering::Relaxed);
         let failures = std::mem::take(&mut state.failures);
+        let successes_before_failure = std::mem::take(&mut state.successes_before_failure);
         let sample = Sample {
             counts: Counts {
                 attempts: successes.saturating_add(failures),
                 failures,
             },
             last_failure: state.last_failure.take(),
-            ends_with_success: successes > std::mem::take(&mut state.successes_before_failure),
+            ends_with_success: successes > successes_before_failure,
         };
         state.record.add(now, sample);
     }

@@ -1,31 +1,36 @@
 //! Counts which lookups succeed and which fail, for `tribune status`. See ADR 45.
 //!
 //! A lookup of a service fails if the agent cannot answer it, or if it finds no instance to list.
-//! An empty answer is no failure if it says nothing about the service: the name has a tag that no
-//! instance has, or the instances have no record of the requested type. Lookups in another
-//! datacenter are counted for that datacenter, which itself reports the health of its services.
+//! Clients also invent tags, and services of other datacenters. An empty answer for such a name is
+//! a failure only if this agent has found instances under that name before.
 //!
-//! Access control hides instances without an error. So the task `explain_empty_answers` checks the
-//! DNS token before it counts an empty answer, and no client waits for that.
+//! Access control hides instances and nodes without an error. So the task `explain_empty_answers`
+//! checks the DNS token before it counts an empty answer, and no client waits for that.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
+use tribune_client_agent::Federation;
+use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::causes::{cause_in, cause_of_no_answer};
 use tribune_cluster::{Cluster, ClusterError, Consistency};
 use tribune_reporting::{
     Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker, TrackerTable,
 };
 use tribune_state::acl::{Access, Denial, Resource, Rule};
-use tribune_state::{Caller, Permissions};
+use tribune_state::{Caller, NodeName, Permissions, ServiceName};
 
 use crate::question::Lookup;
 use crate::request::Request;
 use crate::server_answers::Scope;
 use crate::source::{Outdated, Source};
+use crate::wire::Code;
 
 /// Limits the empty answers that wait for the check of the token.
 const EMPTY_ANSWERS_MAX: usize = 1024;
@@ -36,6 +41,8 @@ const TOKEN_CHECK_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct LookupOutcomes {
     cluster: Arc<dyn Cluster>,
     services: TrackerTable<String>,
+    variants: TrackerTable<Variant>,
+    /// Counts whether each other datacenter answers at all.
     datacenters: TrackerTable<String>,
     /// Counts the lookups that name no service, such as those of nodes and addresses.
     other_names: Tracker,
@@ -47,7 +54,11 @@ pub struct LookupOutcomes {
 /// What a lookup has found out about the instances of the service in the question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
+    /// The name in lower case.
     pub service: String,
+    /// The name as it is registered, if that is known and differs from `service`.
+    pub spelling: Option<ServiceName>,
+    pub tag: Option<String>,
     pub instances: Instances,
 }
 
@@ -65,12 +76,46 @@ pub enum Instances {
     NoneInQuery { is_filtered: bool },
 }
 
-/// A lookup that has found no instance, perhaps because its token may not read them.
+impl Selection {
+    /// The name against which permissions are checked, which unlike DNS distinguishes case.
+    fn registered_name(&self) -> &str {
+        let spelling = self.spelling.as_ref();
+        spelling.map_or(&self.service, ServiceName::as_str)
+    }
+
+    /// Returns `None` for a whole service in the agent's own datacenter.
+    fn variant(&self, datacenter: Option<&str>) -> Option<Variant> {
+        (self.tag.is_some() || datacenter.is_some()).then(|| Variant {
+            service: self.service.clone(),
+            tag: self.tag.clone(),
+            datacenter: datacenter.map(str::to_owned),
+        })
+    }
+}
+
+/// The instances of a service that have one tag, or are in another datacenter, or both.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Variant {
+    service: String,
+    tag: Option<String>,
+    datacenter: Option<String>,
+}
+
+/// A lookup that has found nothing, perhaps because its token may not read what it looks for.
 pub struct EmptyAnswer {
+    /// Identifies the request in the log.
+    request: String,
     /// The result of `shown_name`.
     name: String,
-    selection: Selection,
+    sought: Sought,
+    /// The datacenter that has answered, if that is not the agent's own.
+    datacenter: Option<String>,
     caller: Caller,
+}
+
+enum Sought {
+    Instances(Selection),
+    Node(NodeName),
 }
 
 impl LookupOutcomes {
@@ -83,6 +128,7 @@ impl LookupOutcomes {
         let lookups = LookupOutcomes {
             cluster,
             services: TrackerTable::new(outcomes),
+            variants: TrackerTable::new(outcomes),
             datacenters: TrackerTable::new(outcomes),
             other_names: outcomes.tracker(Activity::of(Part::Dns)),
             sockets: outcomes.tracker(Activity::of(Part::Dns).named("sockets")),
@@ -97,30 +143,40 @@ impl LookupOutcomes {
         &self,
         request: &Request,
         lookup: &Lookup,
+        code: Code,
         selection: Option<Selection>,
         source: &Source,
     ) -> Option<Tracker> {
-        if let Lookup::Elsewhere(label, _) = lookup {
-            let exists = matches!(source.fetched.datacenters.get(label), Some(Some(_)));
-            if exists {
+        let (lookup, datacenter) = match lookup {
+            Lookup::Elsewhere(label, lookup) => {
+                let scope = source.fetched.datacenters.get(label)?.as_ref()?;
                 self.with_datacenter(label, Tracker::succeeded);
+                let (Scope::Remote(datacenter), Some(_)) = (scope, &selection) else {
+                    return None;
+                };
+                (&**lookup, Some(datacenter.as_str()))
             }
-            return None;
-        }
-        let Some(selection) = selection else {
-            self.other_names.succeeded();
-            return None;
+            _ => (lookup, None),
         };
-        if selection.instances == Instances::Usable {
-            return self.with_service(&selection.service, |tracker| {
+        let sought = match (selection, lookup) {
+            (Some(selection), _) if selection.instances == Instances::Usable => {
+                let tracker = self.tracker_of(&selection, datacenter)?;
                 tracker.succeeded();
-                tracker.clone()
-            });
-        }
+                return datacenter.is_none().then_some(tracker);
+            }
+            (Some(selection), _) => Sought::Instances(selection),
+            (None, Lookup::Node(node)) if code == Code::NxDomain => Sought::Node(node.clone()),
+            (None, _) => {
+                self.other_names.succeeded();
+                return None;
+            }
+        };
 
         let empty = EmptyAnswer {
+            request: request.label(source.client),
             name: shown_name(request, lookup),
-            selection,
+            sought,
+            datacenter: datacenter.map(str::to_owned),
             caller: source.caller.clone(),
         };
         if let Err(refused) = self.empty_answers.try_send(empty) {
@@ -141,7 +197,9 @@ impl LookupOutcomes {
         };
         match lookup {
             Lookup::Service { service, .. } | Lookup::Ingress(service) => {
-                self.with_service(service.as_str(), count);
+                let service = service.as_str();
+                let activity = || Activity::of(Part::Dns).for_service(service);
+                self.services.with(service, activity, count);
             }
             Lookup::Elsewhere(label, _) => self.with_datacenter(label, count),
             // Without a server, the agent does not know which service a prepared query selects.
@@ -155,9 +213,19 @@ impl LookupOutcomes {
         }
     }
 
-    fn with_service<T>(&self, service: &str, count: impl FnOnce(&Tracker) -> T) -> Option<T> {
-        let activity = || Activity::of(Part::Dns).for_service(service);
-        self.services.with(service, activity, count)
+    /// Returns the tracker of the selected service, unless too many services are tracked.
+    fn tracker_of(&self, selection: &Selection, datacenter: Option<&str>) -> Option<Tracker> {
+        let activity = || {
+            let tag = selection.tag.as_ref().map(|tag| format!("tag {tag}"));
+            Activity::of(Part::Dns)
+                .for_service(selection.registered_name())
+                .named(&tag.unwrap_or_default())
+                .in_datacenter(datacenter.unwrap_or_default())
+        };
+        match selection.variant(datacenter) {
+            None => spelled_tracker(&self.services, &selection.service, selection, activity),
+            Some(variant) => spelled_tracker(&self.variants, &variant, selection, activity),
+        }
     }
 
     fn with_datacenter(&self, name: &str, count: impl FnOnce(&Tracker)) {
@@ -165,38 +233,91 @@ impl LookupOutcomes {
     }
 
     /// Counts each empty answer in `queue`, with the cause that the permissions of its token show.
-    pub async fn explain_empty_answers(&self, mut queue: mpsc::Receiver<EmptyAnswer>) {
+    /// `federation` leads to the other datacenters.
+    pub async fn explain_empty_answers(
+        &self,
+        mut queue: mpsc::Receiver<EmptyAnswer>,
+        federation: Option<&Arc<Federation>>,
+    ) {
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, EMPTY_ANSWERS_MAX).await > 0 {
-            for answers in batch.chunk_by(|first, second| first.caller == second.caller) {
-                let Some(first) = answers.first() else {
-                    continue;
+            // Remember each check for the whole batch, because it may go to a distant datacenter.
+            let mut checked = HashMap::new();
+            for answer in &batch {
+                let key = (&answer.caller, &answer.datacenter);
+                let permissions = match checked.entry(key) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(unknown) => {
+                        let resolving = self.permissions(answer, federation);
+                        let resolved = timeout(TOKEN_CHECK_TIME_MAX, resolving).await;
+                        unknown.insert(resolved.ok().flatten())
+                    }
                 };
-                let permissions = self.permissions(&first.caller).await;
-                for answer in answers {
-                    self.count_empty_answer(answer, permissions.as_ref());
-                }
+                self.count_empty_answer(answer, permissions.as_ref());
             }
             batch.clear();
         }
     }
 
-    async fn permissions(&self, caller: &Caller) -> Option<Permissions> {
-        let resolving = self.cluster.permissions(caller.clone(), Consistency::Stale);
-        timeout(TOKEN_CHECK_TIME_MAX, resolving).await.ok()?.ok()
+    /// Returns the permissions with which the lookup was made.
+    async fn permissions(
+        &self,
+        answer: &EmptyAnswer,
+        federation: Option<&Arc<Federation>>,
+    ) -> Option<Permissions> {
+        let caller = &answer.caller;
+        let Some(datacenter) = &answer.datacenter else {
+            let resolving = self.cluster.permissions(caller.clone(), Consistency::Stale);
+            return resolving.await.ok();
+        };
+        let remote = federation?.cluster(datacenter).await.ok()?;
+        let resolve = |caller| remote.permissions(caller, Consistency::Stale);
+        or_anonymous(caller, resolve).await.ok()
     }
 
     fn count_empty_answer(&self, answer: &EmptyAnswer, permissions: Option<&Permissions>) {
-        let EmptyAnswer {
-            name, selection, ..
-        } = answer;
+        let selection = match &answer.sought {
+            Sought::Instances(selection) => selection,
+            Sought::Node(node) => return self.count_missing_node(node, permissions),
+        };
         let Some((cause, reason)) = why_empty(selection, permissions) else {
             return;
         };
-        debug!(%name, ?cause, reason, "a DNS lookup found no instance");
-        self.with_service(&selection.service, |tracker| {
+        let EmptyAnswer { request, name, .. } = answer;
+        debug!(%request, %name, reason, "a DNS lookup found no instance");
+        let datacenter = answer.datacenter.as_deref();
+        let tracker = match selection.variant(datacenter) {
+            _ if selection.instances == Instances::Unhealthy => {
+                self.tracker_of(selection, datacenter)
+            }
+            Some(variant) if cause == Cause::NoInstance => {
+                self.variants.with_existing(&variant, Tracker::clone)
+            }
+            // The tag may be invented, so count the failure for the whole service.
+            _ => {
+                let whole = Selection {
+                    tag: None,
+                    ..selection.clone()
+                };
+                self.tracker_of(&whole, datacenter)
+            }
+        };
+        if let Some(tracker) = tracker {
             tracker.failed(cause, &format_args!("{name} has no records: {reason}"));
-        });
+        }
+    }
+
+    /// Counts the lookup of a node as a failure if the token would hide that node.
+    fn count_missing_node(&self, node: &NodeName, permissions: Option<&Permissions>) {
+        let need = Resource::Node.read(node.as_str());
+        let is_hidden = permissions.is_some_and(|token| !token.allows(need));
+        self.other_names.record(is_hidden.then(|| {
+            let cause = Cause::PermissionDenied {
+                token: TokenUse::Dns,
+            };
+            let error = "a node has no records: the agent's DNS token may not read it";
+            Failure::new(cause, &error)
+        }));
     }
 
     /// Describes why the agent does not answer from the data that it has.
@@ -235,6 +356,22 @@ impl LookupOutcomes {
             _ => Failure::new(cause, error),
         }
     }
+}
+
+/// Returns the tracker at `key`. One that was created from the name in a question is replaced once
+/// the service turns out to be registered with capital letters.
+fn spelled_tracker<K: Clone + Hash + Eq>(
+    table: &TrackerTable<K>,
+    key: &K,
+    selection: &Selection,
+    activity: impl Fn() -> Activity,
+) -> Option<Tracker> {
+    let tracker = table.with(key, &activity, Tracker::clone)?;
+    if selection.spelling.is_none() || tracker.activity().service != selection.service {
+        return Some(tracker);
+    }
+    table.remove(key);
+    table.with(key, activity, Tracker::clone)
 }
 
 /// Returns the activity that counts this agent's lookups in another datacenter.
@@ -299,7 +436,8 @@ fn why_empty(
                 return Some((denied, reason));
             }
             if selection.instances == Instances::NoneSelected {
-                return None;
+                let has_tag = selection.tag.is_some();
+                return has_tag.then_some((Cause::NoInstance, "no instance has that tag any more"));
             }
             let reason = if permissions.is_some_and(Permissions::reads_catalog) {
                 "the service has no instance"

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_metrics::Registry;
 use tribune_state::Store;
-use tribune_state::acl::MissingPermission;
+use tribune_state::acl::{MissingPermission, Resolver, TokenRules};
 use tribune_state::catalog::{CheckRow, ServiceRow};
 
 use super::*;
@@ -15,10 +15,14 @@ use crate::responder::{Responder, UnansweredRequest};
 use crate::source::Shuffler;
 use crate::tests::{node, put, request};
 
-/// A cluster with the healthy service `web`, and the service `db`, whose check is critical.
+/// A cluster with the healthy service `web`, and `db` and `Payroll`, whose checks are critical.
 fn cluster() -> MemoryCluster {
     let mut store = Store::default();
-    for (name, status) in [("web", "passing"), ("db", "critical")] {
+    for (name, status) in [
+        ("web", "passing"),
+        ("db", "critical"),
+        ("Payroll", "critical"),
+    ] {
         let service = ServiceRow {
             id: name.into(),
             service: name.into(),
@@ -67,7 +71,7 @@ async fn recorded(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Outc
     empty_answers.close();
     responder
         .outcomes
-        .explain_empty_answers(empty_answers)
+        .explain_empty_answers(empty_answers, None)
         .await;
 
     outcomes.sample();
@@ -115,7 +119,11 @@ async fn a_service_without_a_usable_instance_fails() {
         "main.db.service.consul. A",
         "gone.service.consul. A",
     ];
-    let expected = ["db 2/2 NoInstance", "gone 1/1 NoInstance"];
+    let expected = [
+        "db 1/1 NoInstance",
+        "db 1/1 NoInstance",
+        "gone 1/1 NoInstance",
+    ];
     assert_eq!(counted(cluster(), "", &questions).await, expected);
 }
 
@@ -221,5 +229,134 @@ async fn a_denial_is_recorded_without_its_token_and_name() {
     assert_eq!(
         last_error(&recorded(cluster, "", &["node1.node.consul. A"]).await),
         "cannot look up a node: the lookup needs the permission 'node:read'"
+    );
+}
+
+#[tokio::test]
+async fn a_service_is_counted_under_the_name_with_which_it_is_registered() {
+    let questions = [
+        "nosuchtag.payroll.service.consul. A",
+        "PAYROLL.service.consul. A",
+    ];
+    assert_eq!(
+        counted(cluster(), "", &questions).await,
+        ["Payroll 1/1 NoInstance"]
+    );
+
+    let outcomes = Outcomes::default();
+    let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+    let mut selection = selection_of("payroll", Instances::Absent);
+    let name_after = |selection: &Selection| {
+        let tracker = lookups.tracker_of(selection, None).unwrap();
+        tracker.activity().service.clone()
+    };
+    assert_eq!(name_after(&selection), "payroll");
+    selection.spelling = Some("Payroll".into());
+    assert_eq!(name_after(&selection), "Payroll");
+    selection.spelling = None;
+    assert_eq!(name_after(&selection), "Payroll");
+}
+
+fn selection_of(service: &str, instances: Instances) -> Selection {
+    Selection {
+        service: service.to_owned(),
+        spelling: None,
+        tag: None,
+        instances,
+    }
+}
+
+fn no_permissions() -> Permissions {
+    let allows_by_default = false;
+    Resolver::default().compile(&"token".into(), TokenRules::none(allows_by_default))
+}
+
+/// Counts empty answers from `datacenter`, and returns each failing activity with its cause.
+fn failures_after(
+    datacenter: Option<&str>,
+    answers: Vec<(Sought, Permissions)>,
+) -> Vec<(Activity, Cause)> {
+    let outcomes = Outcomes::default();
+    let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+    let resolved = lookups.tracker_of(&selection_of("removed", Instances::Usable), datacenter);
+    resolved.unwrap().succeeded();
+    for (sought, permissions) in answers {
+        let answer = EmptyAnswer {
+            request: String::new(),
+            name: String::new(),
+            sought,
+            datacenter: datacenter.map(str::to_owned),
+            caller: Caller::Anonymous,
+        };
+        lookups.count_empty_answer(&answer, Some(&permissions));
+    }
+    outcomes.sample();
+    let rows = outcomes.activities().into_iter();
+    rows.filter_map(|row| Some((row.activity, row.last_failure?.failure.cause)))
+        .collect()
+}
+
+#[test]
+fn an_empty_answer_from_another_datacenter_fails_unless_the_name_may_be_invented() {
+    let sought = |service, instances| Sought::Instances(selection_of(service, instances));
+    let answers = vec![
+        (sought("hidden", Instances::Absent), no_permissions()),
+        (sought("invented", Instances::Absent), Permissions::All),
+        (sought("removed", Instances::Absent), Permissions::All),
+        (sought("unhealthy", Instances::Unhealthy), Permissions::All),
+    ];
+    let in_dc2 = |service| {
+        Activity::of(Part::Dns)
+            .for_service(service)
+            .in_datacenter("dc2")
+    };
+    let token = TokenUse::Dns;
+    let expected = [
+        (in_dc2("hidden"), Cause::PermissionDenied { token }),
+        (in_dc2("removed"), Cause::NoInstance),
+        (in_dc2("unhealthy"), Cause::NoInstance),
+    ];
+    assert_eq!(failures_after(Some("dc2"), answers), expected);
+}
+
+#[test]
+fn a_missing_node_is_a_failure_only_if_the_token_would_hide_it() {
+    let node = || Sought::Node("node1".into());
+    assert_eq!(failures_after(None, vec![(node(), Permissions::All)]), []);
+    let token = TokenUse::Dns;
+    assert_eq!(
+        failures_after(None, vec![(node(), no_permissions())]),
+        [(Activity::of(Part::Dns), Cause::PermissionDenied { token })]
+    );
+}
+
+#[test]
+fn a_tag_without_instances_fails_only_if_it_has_had_some() {
+    let outcomes = Outcomes::default();
+    let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+    let tagged = |tag: &str, instances| Selection {
+        tag: Some(tag.to_owned()),
+        ..selection_of("db", instances)
+    };
+    let resolved = lookups.tracker_of(&tagged("primary", Instances::Usable), None);
+    resolved.unwrap().succeeded();
+    for tag in ["primary", "invented"] {
+        let answer = EmptyAnswer {
+            request: String::new(),
+            name: String::new(),
+            sought: Sought::Instances(tagged(tag, Instances::NoneSelected)),
+            datacenter: None,
+            caller: Caller::Anonymous,
+        };
+        lookups.count_empty_answer(&answer, Some(&Permissions::All));
+    }
+    outcomes.sample();
+
+    let [row] = &*outcomes.activities() else {
+        panic!("expected one activity");
+    };
+    assert_eq!(
+        (&*row.activity.name, row.minute.failures),
+        ("tag primary", 1)
     );
 }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use tracing::debug;
 use tribune_state::catalog::{
     Catalog, CheckStatus, Consumer, Instance, InstanceStatus, NodeRow, SERVER_SERVICE, ServiceRead,
-    is_in_maintenance, panic_threshold, wan_address,
+    ServiceRow, is_in_maintenance, panic_threshold, wan_address,
 };
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
@@ -80,6 +80,8 @@ pub struct Finder<'a> {
     record_positions: Vec<usize>,
     /// How many instances the last read of a service has returned, including the unhealthy ones.
     registered_count: usize,
+    /// One of the instances that `registered_count` counts.
+    registered_example: Option<Arc<ServiceRow>>,
     /// What the lookup has learned besides the records. `has_failed` is set when data that the
     /// reply needs could not be fetched. A failure to resolve a CNAME target does not count if
     /// another target is tried next. Nor does a failure to resolve the target of an SRV record,
@@ -114,6 +116,7 @@ impl Finder<'_> {
             service_read: None,
             record_positions: Vec::new(),
             registered_count: 0,
+            registered_example: None,
             findings: Findings::default(),
         };
         let reply = match request.qtype {
@@ -253,7 +256,20 @@ impl Finder<'_> {
         } else {
             if_none_is_read
         };
-        (!service.is_empty()).then_some(Selection { service, instances })
+        let registered_name = self.registered_example.as_ref().map(|row| &row.service);
+        let spelling = registered_name.filter(|name| {
+            name.as_str() != service && name.as_str().eq_ignore_ascii_case(&service)
+        });
+        let tag = match lookup {
+            Lookup::Service { tag, .. } => tag.clone(),
+            _ => None,
+        };
+        (!service.is_empty()).then_some(Selection {
+            tag,
+            spelling: spelling.cloned(),
+            service,
+            instances,
+        })
     }
 
     /// Makes this DNS lookup read from the datacenter `label` from here on. Returns false if that
@@ -449,6 +465,7 @@ impl Finder<'_> {
         // the reply as one that depends on the client's subnet.
         self.is_for_subnet = true;
         self.registered_count = found.instances.len();
+        self.registered_example = found.instances.first().map(|first| first.service.clone());
         self.scope = if self.is_home(&found.datacenter) {
             Scope::Home
         } else {
@@ -486,6 +503,7 @@ impl Finder<'_> {
         self.service_read = index.map(|index| (query, index));
         let statuses = self.ask(typed);
         self.registered_count = statuses.len();
+        self.registered_example = statuses.first().map(|first| first.service.clone());
         let mut instances = self.without_failing(statuses, read);
         self.shuffler.shuffle(&mut instances);
         instances

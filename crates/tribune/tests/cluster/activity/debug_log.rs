@@ -57,3 +57,12 @@ fn the_lines_of_one_request_share_a_field_and_never_show_its_token() {
     }
     assert!(!agent.process.log().contains(SECRET));
 }
+
+#[test]
+fn the_lines_of_a_dns_question_do_not_name_a_prepared_query() {
+    let command = AgentCommand::dev(program_path()).arg("-log-level=debug");
+    let agent = command.start().unwrap();
+    let _ = resolve(command.dns(), &format!("{SECRET}.query.consul"));
+    lines_of_request(&agent, "a prepared query", "answered a DNS question");
+    assert!(!agent.process.log().contains(SECRET));
+}
