@@ -5,10 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::activity::{Activity, Part};
 use crate::balancer::BalancerState;
-use crate::cause::Failure;
+use crate::cause::{Cause, Failure};
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
+/// The most names in one report that DNS has never resolved. Clients can invent any number of them.
+const UNRESOLVED_NAMES_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -31,8 +33,15 @@ impl Report {
         activities: Vec<ActivityReport>,
         balancers: Vec<BalancerState>,
     ) -> Report {
-        let (mut selected, mut working): (Vec<_>, Vec<_>) =
+        let (failing, mut working): (Vec<_>, Vec<_>) =
             activities.into_iter().partition(ActivityReport::is_failing);
+        let (mut unresolved, mut selected): (Vec<_>, Vec<_>) = failing
+            .into_iter()
+            .partition(ActivityReport::is_unresolved_name);
+        // A name that has just begun to fail is the most likely to be that of a removed service.
+        unresolved.sort_by_key(|row| row.failing.map(|failing| failing.age_ms));
+        unresolved.truncate(UNRESOLVED_NAMES_MAX);
+        selected.append(&mut unresolved);
         if !balancers.is_empty() {
             working.retain(|route| route.activity.part == Part::Route && route.minute.attempts > 0);
             selected.append(&mut working);
@@ -77,8 +86,8 @@ impl Report {
                 self.balancers.truncate(fitting(self.balancers.len()));
             } else {
                 let left_out = self.activities.drain(fitting(self.activities.len())..);
-                let failing = left_out.filter(ActivityReport::is_failing).count();
-                self.omitted = self.omitted.saturating_add(failing);
+                let failing = left_out.filter(|row| row.is_failing() && !row.is_unresolved_name());
+                self.omitted = self.omitted.saturating_add(failing.count());
             }
         }
     }
@@ -144,6 +153,15 @@ pub struct ActivityReport {
 impl ActivityReport {
     pub fn is_failing(&self) -> bool {
         self.failing.is_some()
+    }
+
+    /// True for DNS lookups of a name that has never had an instance, as far as the agent knows.
+    /// Only the servers can tell whether that is a problem, and it usually is not.
+    pub fn is_unresolved_name(&self) -> bool {
+        let last = self.last_failure.as_ref();
+        self.activity.part == Part::Dns
+            && !self.has_succeeded
+            && last.is_some_and(|last| last.failure.cause == Cause::NoInstance)
     }
 }
 
@@ -224,6 +242,29 @@ mod tests {
         assert!((REPORT_BYTES_MAX * 9 / 10..=REPORT_BYTES_MAX).contains(&json.len()));
         let report = Report::from_json(&json).unwrap();
         assert_eq!(report.failing().count() + report.omitted, 2000);
+    }
+
+    #[test]
+    fn names_that_never_resolved_displace_no_failure_and_are_not_missed() {
+        let unresolved = |age_ms: u64| ActivityReport {
+            activity: Activity::of(Part::Dns).for_service(&format!("never-{age_ms}")),
+            last_failure: Some(LastFailure {
+                failure: Failure::new(Cause::NoInstance, &"none"),
+                age_ms: 0,
+            }),
+            failing: Some(Failing {
+                age_ms,
+                ..Failing::default()
+            }),
+            ..ActivityReport::default()
+        };
+        let mut activities: Vec<_> = (0..2000).rev().map(unresolved).collect();
+        activities.push(route("shop", true));
+        let json = Report::new(Reporter::default(), activities, Vec::new()).into_json();
+        let report = Report::from_json(&json).unwrap();
+        assert_eq!(services(&report)[..2], ["shop", "never-0"]);
+        assert_eq!(report.activities.len(), 1 + UNRESOLVED_NAMES_MAX);
+        assert_eq!(report.omitted, 0);
     }
 
     #[test]
