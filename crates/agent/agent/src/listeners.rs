@@ -28,7 +28,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
-use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, PortTest, Tracker, cause_of_io};
+use tribune_reporting::{Activity, Outcomes, Part, Port, PortTest, Tracker, cause_of_io};
 
 use crate::rlimit;
 use crate::run::spawn_until;
@@ -198,7 +198,7 @@ impl Listeners {
             let activity =
                 Activity::of(Part::Certificate).named(&Path::new(&file).to_string_lossy());
             let tracker = self.outcomes.tracker(activity);
-            tracker.failed(Cause::Unknown, error);
+            tracker.failed(crate::reload::cause_of(error), error);
             tracker
         });
     }

@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tribune_agent_core::RequestError;
+use tribune_agent_core::{RequestError, cause_of_disk};
 use tribune_base::Failure;
 use tribune_base::listeners::ENDING_TIME_OPTIONAL;
 use tribune_base::task::spawn_blocking;
+use tribune_client::tls::TlsError;
 use tribune_cluster::{ClusterLimits, LimitMode};
 use tribune_config::runtime::LimitsConfig;
 use tribune_config::{AgentArgs, ConfigErrors, Loaded, Machine, Reloaded, RuntimeConfig};
@@ -19,7 +20,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_api::api::lifecycle::{ReloadError, ReloadOutcome};
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
-use tribune_reporting::{Cause, Tracker, cause_of_io};
+use tribune_reporting::{Cause, Tracker, cause_of_file, cause_of_io};
 
 use crate::configured_services::ReloadableProber;
 use crate::configured_syncs::FileSyncs;
@@ -167,12 +168,19 @@ impl Reloader {
 }
 
 /// Returns the cause that the type of a reload's error proves.
-fn cause_of(error: &Failure) -> Cause {
+pub fn cause_of(error: &Failure) -> Cause {
+    if let Some(error) = error.downcast_ref::<TlsError>() {
+        return match error.io_error_kind() {
+            Some(kind) => cause_of_file(&kind.into()),
+            None => Cause::InvalidConfiguration,
+        };
+    }
     if let Some(error) = error.downcast_ref::<std::io::Error>() {
         return cause_of_io(error);
     }
     match error.downcast_ref::<RequestError>() {
-        Some(RequestError::Stopping | RequestError::NotSaved(_)) => Cause::Unknown,
+        Some(RequestError::Stopping) => Cause::Unknown,
+        Some(RequestError::NotSaved(error)) => cause_of_disk(error),
         Some(_) => Cause::InvalidConfiguration,
         None if error.is::<ConfigErrors>() => Cause::InvalidConfiguration,
         None => Cause::Unknown,

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS};
-use tribune_agent_core::RequestError;
+use tribune_agent_core::{RequestError, cause_of_disk};
 use tribune_api::acl::REASON_HEADER;
 use tribune_api::decode::DecodeError;
 use tribune_api::messages;
@@ -47,11 +47,19 @@ pub struct HttpError {
     pub unsupported: Option<Unsupported>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
-    /// The error of the cluster that has led to this one, unless that is a denial.
-    pub origin: Option<Box<ClusterError>>,
+    /// What has led to this error, unless that is a denial.
+    pub origin: Option<Box<Origin>>,
     /// The location of a mistake in a policy. It is sent in a header, because the body must match
     /// Consul's.
     pub hint: Option<Box<str>>,
+}
+
+/// What has led to an [`HttpError`]. It gives `tribune status` the cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Cluster(ClusterError),
+    /// A fault of this agent itself.
+    Agent(Cause),
 }
 
 /// The reason why a server cannot answer a particular query. A handler can use this to fall back to
@@ -188,11 +196,12 @@ impl HttpError {
             return None;
         }
         let cause_of_status = self.cause_of_status();
-        let cause = match (&self.denial, &self.origin) {
+        let cause = match (&self.denial, self.origin.as_deref()) {
             (Some(Denial::Disabled), _) | (None, None) => cause_of_status?,
             (Some(denial), _) => Cause::of_denial(denial, TokenUse::Request),
             (None, Some(_)) if cause_of_status.is_none() => return None,
-            (None, Some(origin)) => cause_of_error(origin, TokenUse::Request),
+            (None, Some(Origin::Cluster(error))) => cause_of_error(error, TokenUse::Request),
+            (None, Some(Origin::Agent(cause))) => cause.clone(),
         };
         let error = self.text_for_operators();
         Some(Box::new(Failure { cause, error }))
@@ -283,7 +292,10 @@ impl From<RequestError> for HttpError {
             RequestError::Invalid(_) => HttpError::bad(text),
             RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
             RequestError::Refused(_) => HttpError::rejected(text),
-            RequestError::NotSaved(_) => HttpError::internal(text),
+            RequestError::NotSaved(error) => HttpError {
+                origin: Some(Box::new(Origin::Agent(cause_of_disk(&error)))),
+                ..HttpError::internal(text)
+            },
             RequestError::Denied(denial) => denial.into(),
             RequestError::Stopping => ClusterError::Stopping.into(),
         }
@@ -344,7 +356,7 @@ impl From<ClusterError> for HttpError {
             },
         };
         HttpError {
-            origin: Some(Box::new(error)),
+            origin: Some(Box::new(Origin::Cluster(error))),
             ..converted
         }
     }
@@ -462,6 +474,7 @@ pub fn unknown_path(path: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use tribune_state::acl::{MissingPermission, Resource};
+    use tribune_storage::DiskError;
 
     use super::*;
 
@@ -495,7 +508,7 @@ mod tests {
             ClusterError::UnknownRequest.into(),
             ControlError::SigningLimit.into(),
             Refusal::ResultUnknown.into(),
-            RequestError::NotSaved("the disk is read-only".to_owned()).into(),
+            RequestError::NotSaved(DiskError::ReadOnly).into(),
             std::io::Error::other("too many open files").into(),
         ];
         for fault in faults {
@@ -513,6 +526,12 @@ mod tests {
             assert_eq!(mistake.status, StatusCode::INTERNAL_SERVER_ERROR);
             assert_eq!(mistake.failure(), None, "{mistake}");
         }
+    }
+
+    #[test]
+    fn a_registration_that_cannot_be_saved_has_the_cause_of_the_disk() {
+        let error = HttpError::from(RequestError::NotSaved(DiskError::Full));
+        assert_eq!(error.failure().unwrap().cause, Cause::DiskFull);
     }
 
     #[test]

@@ -22,6 +22,6 @@ pub mod reply;
 pub mod server;
 pub mod stream;
 
-pub use self::listen::{Listener, Tls};
+pub use self::listen::{HandshakeError, Listener, Tls};
 pub use self::reply::Reply;
 pub use self::server::{HangUp, LostConnection, Server, ServerLimits, Service};

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ServerConfig;
+use rustls::{AlertDescription, ServerConfig};
 use socket2::SockRef;
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -60,36 +60,83 @@ impl Listener {
 }
 
 impl Tls {
-    /// Performs the TLS handshake. Returns `None` if the client sends nothing within
-    /// `idle_time_max`, closes the connection, sends plain HTTP, or fails to finish the handshake.
-    pub async fn open(&self, socket: Socket, idle_time_max: Duration) -> Option<Socket> {
+    /// Performs the TLS handshake.
+    ///
+    /// # Errors
+    /// If the client sends nothing within `idle_time_max`, closes the connection, sends plain HTTP,
+    /// or fails to finish the handshake.
+    pub async fn open(
+        &self,
+        socket: Socket,
+        idle_time_max: Duration,
+    ) -> Result<Socket, HandshakeError> {
         // Only TCP listeners have TLS, so the socket is always a plain TCP connection.
         let Either::Left(stream) = socket else {
-            return None;
+            return Err(HandshakeError::Other);
         };
         // Waiting for the first byte means that a silent client costs no memory for TLS.
         let Ok(Some(first_byte)) = timeout(idle_time_max, peek_byte(&stream)).await else {
-            return None;
+            return Err(HandshakeError::Other);
         };
         let client = stream.peer_addr().ok().map(canonical);
         // An HTTP request begins with a capital letter, as in `GET`. A TLS record never does.
         if first_byte.is_ascii_uppercase() {
             debug!(?client, "a client sent plain HTTP to a port with TLS");
             let _ = timeout(LINGER_TIME_MAX, refuse_plain_http(stream)).await;
-            return None;
+            return Err(HandshakeError::Other);
         }
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         match timeout(self.handshake_time_max, acceptor.accept(stream)).await {
-            Ok(Ok(stream)) => Some(tls_socket(stream)),
+            Ok(Ok(stream)) => Ok(tls_socket(stream)),
             Ok(Err(error)) => {
                 debug!(?client, %error, "TLS handshake failed");
-                None
+                Err(HandshakeError::of(&error))
             }
             Err(_) => {
                 debug!(?client, "TLS handshake took too long");
-                None
+                Err(HandshakeError::Other)
             }
         }
+    }
+}
+
+/// Why a TLS handshake has not led to a connection.
+#[derive(Debug)]
+pub enum HandshakeError {
+    /// One side had no certificate, or one that the other side refused.
+    Certificate(rustls::Error),
+    /// The client did not get as far as the certificates. Port scans and the TCP checks of load
+    /// balancers end like this.
+    Other,
+}
+
+impl HandshakeError {
+    fn of(error: &io::Error) -> HandshakeError {
+        let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
+        match tls_error {
+            Some(error) if is_about_certificate(error) => {
+                HandshakeError::Certificate(error.clone())
+            }
+            _ => HandshakeError::Other,
+        }
+    }
+}
+
+fn is_about_certificate(error: &rustls::Error) -> bool {
+    match error {
+        rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => true,
+        // This is how rustls says that the server has no certificate to present.
+        rustls::Error::General(_) => true,
+        rustls::Error::AlertReceived(alert) => matches!(
+            alert,
+            AlertDescription::BadCertificate
+                | AlertDescription::CertificateExpired
+                | AlertDescription::CertificateRevoked
+                | AlertDescription::CertificateUnknown
+                | AlertDescription::UnknownCA
+                | AlertDescription::UnsupportedCertificate
+        ),
+        _ => false,
     }
 }
 

@@ -19,7 +19,7 @@ mod provider;
 mod system_roots;
 
 use std::fs;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -70,13 +70,28 @@ pub struct TlsFiles {
 pub struct TlsError {
     path: PathBuf,
     why: String,
+    io_kind: Option<io::ErrorKind>,
 }
 
 impl TlsError {
+    /// Returns the operating system's reason if the file could not be read, such as
+    /// [`io::ErrorKind::NotFound`]. Returns `None` if the file's contents are at fault.
+    pub fn io_error_kind(&self) -> Option<io::ErrorKind> {
+        self.io_kind
+    }
+
+    fn unreadable(path: &Path, error: &io::Error) -> TlsError {
+        TlsError {
+            io_kind: Some(error.kind()),
+            ..TlsError::new(path, error)
+        }
+    }
+
     fn new(path: &Path, reason: impl ToString) -> TlsError {
         TlsError {
             path: path.to_owned(),
             why: reason.to_string(),
+            io_kind: None,
         }
     }
 }
@@ -315,7 +330,7 @@ fn configured_roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError>
 pub fn roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
     let mut bundles: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
     if let Some(directory) = &files.ca_path {
-        let failed = |error| TlsError::new(directory, error);
+        let failed = |error| TlsError::unreadable(directory, &error);
         for entry in fs::read_dir(directory).map_err(failed)? {
             bundles.push(entry.map_err(failed)?.path());
         }
@@ -347,7 +362,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 /// to an inherited descriptor such as `/dev/fd/63`, for which a shell has already started the
 /// writer in `<(command)`.
 pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let failed = |error| TlsError::new(path, error);
+    let failed = |error| TlsError::unreadable(path, &error);
     let is_allowed_special_file =
         tribune_os::files::is_descriptor_path(path) || path == Path::new("/dev/null");
     let metadata = fs::metadata(path).map_err(failed)?;

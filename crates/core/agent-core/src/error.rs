@@ -2,6 +2,8 @@
 //! status.
 
 use tribune_api::visible;
+use tribune_outcomes::Cause;
+use tribune_storage::DiskError;
 
 /// Why a request to the agent failed. The variant determines the status code of the HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +25,7 @@ pub enum RequestError {
     Denied(tribune_state::acl::Denial),
     /// The change is in effect, but a restart would lose it.
     #[error("registered, but not kept on disk: {0}")]
-    NotSaved(String),
+    NotSaved(DiskError),
 }
 
 impl RequestError {
@@ -60,6 +62,18 @@ impl RequestError {
         match first_refusal {
             Some(refusal) => Err(refusal),
             None => Ok(values),
+        }
+    }
+}
+
+/// Returns the cause that an error of the data directory proves.
+pub fn cause_of_disk(error: &DiskError) -> Cause {
+    match error {
+        DiskError::Full => Cause::DiskFull,
+        DiskError::ReadOnly => Cause::DiskReadOnly,
+        DiskError::Removed | DiskError::NotFound { .. } => Cause::FileMissing,
+        DiskError::Exists { .. } | DiskError::Io { .. } | DiskError::SyncFailed { .. } => {
+            Cause::Unknown
         }
     }
 }

@@ -12,6 +12,7 @@ use tribune_api::agent::{CheckRegistration, ServiceDefinition};
 use tribune_state::TextMap;
 use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use tribune_state::ids::{CheckId, Index, ServiceId};
+use tribune_storage::DiskError;
 
 /// Identifies a request, so that an [`Effect::Reply`](crate::Effect::Reply) can be matched to it.
 /// The caller of `AgentCore::step` chooses the ids.
@@ -39,7 +40,7 @@ pub enum Input {
     /// The catalog could not be read.
     CatalogUnavailable,
     /// Registrations were saved to disk, or the string says why they could not be.
-    Persisted(Result<(), String>),
+    Persisted(Result<(), DiskError>),
     /// The address of another live agent that holds this node's name in the gossip pool, or `None`
     /// if this agent holds the name itself.
     NameHolder(Option<String>),

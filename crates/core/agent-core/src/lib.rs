@@ -45,6 +45,7 @@ pub use tribune_api::why::WhyRuns;
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{AgentTokens, Caller, Denial, Permissions};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
+use tribune_storage::DiskError;
 
 pub use self::anti_entropy::{Item as CatalogItem, NameConflict};
 pub use self::catalog_progress::CatalogProgress;
@@ -56,7 +57,7 @@ pub use self::check::probe::{
 use self::check::{alias, inherit, listeners, run, ttl};
 pub use self::declare::refusals;
 pub use self::effect::{Change, Effect, Follow, Note};
-pub use self::error::RequestError;
+pub use self::error::{RequestError, cause_of_disk};
 pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
     ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
@@ -267,7 +268,7 @@ impl AgentCore {
 
     /// Stops the agent. The caller must first wait for any save that is under way, and pass its
     /// result as `saved`. Returns a final save if some changes are not on disk yet.
-    pub fn stop(mut self, saved: Option<Result<(), String>>) -> Option<Save> {
+    pub fn stop(mut self, saved: Option<Result<(), DiskError>>) -> Option<Save> {
         if let Some(saved) = saved {
             restart_state::on_persisted(&mut self.state, saved.is_ok());
         }
@@ -444,7 +445,7 @@ impl AgentCore {
     }
 
     /// Handles the result of a save. If it has failed, fails the requests that waited for it.
-    fn on_persisted(&mut self, result: Result<(), String>) {
+    fn on_persisted(&mut self, result: Result<(), DiskError>) {
         restart_state::on_persisted(&mut self.state, result.is_ok());
         let Err(reason) = result else { return };
         let saved_changes = self.state.journal.saved;

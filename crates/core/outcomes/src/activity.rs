@@ -72,14 +72,15 @@ impl Activity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
-    /// DNS lookups of one service, or of anything else if the service is empty.
+    /// DNS lookups of one service. If the service is empty, this covers all other DNS questions.
     Dns,
     /// DNS questions that are passed on to the recursors.
     DnsForwarding,
     /// Requests to the HTTP API.
     HttpApi,
-    /// Requests to the HTTP API that access control refuses. Only failures are counted, so that one
-    /// refused program is noticed among many that work.
+    /// Requests to the HTTP API that access control refuses, and TLS handshakes that fail because of
+    /// a certificate. Only failures are counted, so that one refused program is noticed among many
+    /// that work.
     ApiAccess,
     /// Requests or connections that a load balancer passes on. The name is that of the route, or
     /// the balancer's address if it has no routes.
@@ -91,15 +92,17 @@ pub enum Part {
 
     /// The job that tests whether a port can be reached. The name is the listener's address.
     Listener,
-    /// The job that writes an agent's services and checks to the catalog. The activities `reads`
-    /// and `writes` cover its requests as such. One without a name covers rejected writes.
+    /// The job that writes an agent's services and checks to the catalog. The names `reads` and
+    /// `writes` count whether the servers answer at all. Without a name, the activity counts the
+    /// writes that the servers reject.
     AntiEntropy,
     /// The job that runs health checks. It fails if it cannot run one, not if a check is critical.
     /// The name is the check's id.
     Checks,
     /// The job that keeps a client agent connected to a server.
     ServerConnection,
-    /// The job that joins a gossip pool. The name is the node's if another agent has it too.
+    /// The job that joins a gossip pool. The name is empty, except in a conflict over a node
+    /// name, where it is the contested name.
     Join,
     /// Writes to the data directory, or to the file that is named.
     Disk,

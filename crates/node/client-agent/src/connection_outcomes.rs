@@ -39,7 +39,7 @@ pub(crate) async fn keep_recording(link: &ServerLink, tracker: Tracker) {
     let mut connections = link.has_found_server.subscribe();
     loop {
         tracker.record(failure(link));
-        // A new connection is recorded at once, or its first report would say that there is none.
+        // Wake on a new connection, so that the first report over it does not say "no connection".
         let _ = timeout(RECORD_INTERVAL, connections.changed()).await;
     }
 }

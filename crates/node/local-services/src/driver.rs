@@ -410,7 +410,7 @@ impl Driver {
             }
             TaskResult {
                 setback: saved.as_ref().err().map(Setback::of_save),
-                input: Input::Persisted(saved.map_err(|error| error.to_string())),
+                input: Input::Persisted(saved),
             }
         });
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tribune_agent_core::{AgentCore, CatalogItem, Input, ProbeResult, WriteResult};
+use tribune_agent_core::{AgentCore, CatalogItem, Input, ProbeResult, WriteResult, cause_of_disk};
 use tribune_cluster::ClusterError;
 use tribune_cluster::causes::cause_of_error;
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker};
@@ -22,6 +22,7 @@ const NAME_CONFLICT_TIME_MIN: Duration = Duration::from_secs(10);
 pub(super) enum Setback {
     /// The servers reject what a write contains, or its token. Other writes may work.
     Rejected(Failure),
+    /// The task as a whole has failed.
     Failed(Failure),
 }
 
@@ -41,14 +42,8 @@ impl Setback {
     }
 
     pub fn of_save(error: &DiskError) -> Setback {
-        let cause = match error {
-            DiskError::Full => Cause::DiskFull,
-            DiskError::ReadOnly => Cause::DiskReadOnly,
-            DiskError::Removed | DiskError::NotFound { .. } => Cause::FileMissing,
-            _ => Cause::Unknown,
-        };
         let message = format!("cannot save the registered services and checks: {error}");
-        Setback::Failed(Failure::new(cause, &message))
+        Setback::Failed(Failure::new(cause_of_disk(error), &message))
     }
 
     fn into_failure(self) -> Failure {
@@ -145,11 +140,11 @@ impl JobOutcomes {
     }
 
     fn record_rejection(&mut self, core: &AgentCore, failure: Failure) {
-        // The servers have answered, so writes as such work.
+        // The servers have answered, so the path for writes works.
         self.catalog_writes.succeeded();
         let progress = core.catalog_progress();
         let mut items = progress.items_under_way();
-        // The core splits a rejected write, until it has found the item that is at fault.
+        // The core splits a rejected write, so blame an item only once the write has no other.
         let (Some(item), None) = (items.next(), items.next()) else {
             return;
         };

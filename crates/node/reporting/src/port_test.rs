@@ -1,7 +1,8 @@
 //! Tests that a port of this process can be reached from its own machine. A firewall rule can make
 //! a port dead without its listener noticing anything.
 //!
-//! Invariant: a test is harmless. It gives a TCP listener no connection, and asks DNS no question.
+//! Invariant: a test is harmless. The listener never sees a connection, and the DNS request has no
+//! name to look up.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -130,6 +131,7 @@ fn test(port: Port) -> Result<(), FailedTest> {
         ask_dns_status(address).map_err(failed_over("UDP"))?;
     }
     match knock(address, ANSWER_TIME_MAX) {
+        // Only Linux can test a TCP port without connecting to it.
         Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
         result => result.map_err(failed_over("TCP")),
     }

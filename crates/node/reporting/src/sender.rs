@@ -68,11 +68,37 @@ async fn keep_sending<'a>(
         match delivery {
             Delivery::Accepted => schedule.record_delivery(now, &report),
             Delivery::Failed => {}
-            // Servers that refuse a report hold no earlier one that it would have to replace.
+            // An empty report only clears an earlier one, so it is not retried.
             Delivery::Refused if !report.promises_another() => {
                 schedule.record_delivery(now, &report);
             }
+            // `why url` reaches a balancer through the answers to its reports.
+            Delivery::Refused if !report.balancers.is_empty() => sleep(REPORT_INTERVAL).await,
             Delivery::Refused => sleep(REFUSAL_PAUSE).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tribune_outcomes::balancer::BalancerState;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_balancer_keeps_its_pace_while_its_reports_are_refused() {
+        let outcomes = Outcomes::default();
+        outcomes.set_balancer(BalancerState::default());
+        let sent = AtomicUsize::new(0);
+        let refuse = |_| -> BoxFuture<'static, Delivery> {
+            sent.fetch_add(1, Ordering::Relaxed);
+            Box::pin(async { Delivery::Refused })
+        };
+        let reporter = Reporter::default();
+        let reporting = keep_reporting(&outcomes, &reporter, &refuse);
+        let _ = timeout(REPORT_INTERVAL * 3 + SAMPLE_INTERVAL, reporting).await;
+        assert_eq!(sent.load(Ordering::Relaxed), 4);
     }
 }

@@ -7,13 +7,16 @@ use tribune_agent_core::{HttpProbe, ProbeRequest, ProbeSpec, TlsProbe};
 use tribune_checks::without_password;
 use tribune_client::outside::OWN_USER_AGENT;
 use tribune_local_services::Prober;
+use tribune_reporting::{Tracker, cause_of_file};
 use tribune_state::catalog::CheckStatus;
 use tribune_watch::{Change, Handler, HttpHandler};
 
-pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober) {
+/// Runs the handler. `runs` counts whether its program could be run, whatever its exit status.
+pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober, runs: &Tracker) {
     match handler {
         Handler::Exec(exec) => match exec.run(change).await {
             Ok(finished) => {
+                runs.succeeded();
                 let output = String::from_utf8_lossy(&finished.output);
                 if finished.status.success() {
                     tracing::debug!(program = exec.args.first(), %output, "watch handler ran");
@@ -24,6 +27,7 @@ pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober
                 }
             }
             Err(error) => {
+                runs.failed(cause_of_file(&error), &error);
                 tracing::warn!(program = exec.args.first(), %error, "cannot run a watch handler");
             }
         },

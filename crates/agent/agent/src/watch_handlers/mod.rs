@@ -19,6 +19,7 @@ use tribune_client::Error;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_local_services::Prober;
+use tribune_reporting::{Activity, Part, Tracker};
 use tribune_watch::{ConfiguredWatch, Fetched, PlanError, Runner};
 
 /// The running watches. Dropping this value stops them.
@@ -42,10 +43,13 @@ impl Watches {
     /// Replaces the running watches. Each new watch first calls its handler with the current value.
     pub async fn replace(&mut self, watches: Vec<ConfiguredWatch>) {
         self.running.shutdown().await;
-        for watch in watches {
+        let outcomes = self.handle.api().monitoring.outcomes.clone();
+        for (number, watch) in (1..).zip(watches) {
             let handle = self.handle.clone();
             let prober = self.prober.clone();
-            self.running.spawn(boxed(run(watch, handle, prober)));
+            let runs =
+                outcomes.tracker(Activity::of(Part::Other).named(&format!("watch {number}")));
+            self.running.spawn(boxed(run(watch, handle, prober, runs)));
         }
     }
 }
@@ -64,7 +68,12 @@ pub fn of(config: &RuntimeConfig) -> Result<Vec<ConfiguredWatch>, PlanError> {
 }
 
 /// Runs one watch: waits for each change, and calls the handler. Never returns.
-async fn run(watch: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
+async fn run(
+    watch: ConfiguredWatch,
+    handle: Arc<ApiHandle>,
+    prober: Arc<dyn Prober>,
+    runs: Tracker,
+) {
     let ConfiguredWatch {
         plan,
         handler,
@@ -76,7 +85,7 @@ async fn run(watch: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn Pro
             .next(|target| fetch(&handle, token.secret().into(), target))
             .await;
         match next_change {
-            Ok(change) => handler::call(&handler, &change, prober.as_ref()).await,
+            Ok(change) => handler::call(&handler, &change, prober.as_ref(), &runs).await,
             // No pause is needed here, because the runner delays its next query after an error.
             Err(error) => tracing::warn!(
                 watch = runner.plan().target, %error,

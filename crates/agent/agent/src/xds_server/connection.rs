@@ -186,7 +186,7 @@ impl Connections {
 /// bytes, which identify the protocol.
 async fn open(mut socket: Socket, tls: Option<Tls>) -> Option<(Socket, [u8; 3])> {
     if let Some(tls) = tls {
-        socket = tls.open(socket, IDLE_TIME_MAX).await?;
+        socket = tls.open(socket, IDLE_TIME_MAX).await.ok()?;
     }
     let mut first_bytes = [0; 3];
     timeout(IDLE_TIME_MAX, socket.read_exact(&mut first_bytes))

@@ -38,7 +38,7 @@ use tribune_state::acl::Denial;
 use crate::audit_lines::AuditedRequest;
 use crate::dispatch::outcomes::CountedRequest;
 use crate::dispatch::redirect::redirect;
-use crate::error::unknown_path;
+use crate::error::{Origin, unknown_path};
 use crate::route::{Action, Route, UI_PATTERN};
 use crate::{Api, Call, HttpError, access, error};
 
@@ -357,16 +357,18 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
 /// Converts a handler's result to a reply, and adds the cause to an error of the cluster. `home` is
 /// this agent's own API, and `api` that of the datacenter which has got the request.
 async fn explained(home: &Api, api: &Api, answer: Result<Reply, HttpError>) -> Reply {
-    let mut error = match api.explain(answer).await {
+    let error = match api.explain(answer).await {
         Ok(reply) => return reply,
         Err(error) => error,
     };
-    let origin = error.origin.take();
+    let origin = error.origin.clone();
     let mut reply = Reply::from(error);
-    if let (Some(failure), Some(origin)) = (&mut reply.failure, origin) {
+    if let Some(failure) = &mut reply.failure
+        && let Some(Origin::Cluster(error)) = origin.as_deref()
+    {
         let datacenter = api.config.node.datacenter.as_str();
         let remote = api.membership.is_remote.then_some(datacenter);
-        failure.cause = cause_in(&*home.cluster, remote, &origin, TokenUse::Request);
+        failure.cause = cause_in(&*home.cluster, remote, error, TokenUse::Request);
     }
     reply
 }

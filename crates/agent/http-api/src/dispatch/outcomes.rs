@@ -2,7 +2,7 @@
 //!
 //! The reads and the writes of each group of routes are counted separately, so that a program whose
 //! requests all fail is noticed among busy ones. Refusals by access control, and requests that
-//! another datacenter does not answer, are counted without any successes for the same reason.
+//! another datacenter does not answer, have trackers of their own, which count only failures.
 //!
 //! Invariant: the number of trackers is fixed by the table of routes.
 
@@ -38,6 +38,7 @@ pub(crate) struct RequestOutcomes {
     /// The trackers of each route, in the order of the route table.
     routes: Vec<RouteTrackers>,
     connections: Tracker,
+    handshakes: Tracker,
     memory: Tracker,
     other_datacenters: Tracker,
 }
@@ -84,7 +85,8 @@ impl RequestOutcomes {
         RequestOutcomes {
             outcomes: outcomes.clone(),
             routes: routes.collect(),
-            connections: tracker(Part::ApiAccess, "connections"),
+            connections: tracker(Part::HttpApi, "connections"),
+            handshakes: tracker(Part::ApiAccess, "TLS handshakes"),
             memory: tracker(Part::HttpApi, "memory"),
             other_datacenters: tracker(Part::HttpApi, "other datacenters"),
         }
@@ -181,6 +183,11 @@ impl RequestOutcomes {
                 cause_of_io(error),
                 format!("cannot accept HTTP connections: {error}"),
             ),
+            LostConnection::CertificateRefused { error, client } => {
+                let client = client.ip().to_canonical();
+                let error = format!("an HTTPS connection from {client} has failed: {error}");
+                return self.handshakes.failed(Cause::TlsFailed, &error);
+            }
         };
         self.connections.failed(cause, &error);
     }

@@ -30,7 +30,7 @@ use tribune_balancer_core::request_lines::{Reader, RequestLines};
 use tribune_os::net::tcp::is_client_gone;
 
 use super::clients::{Clients, ConnectionLimit};
-use super::listen::{Listener, Socket, Tls};
+use super::listen::{HandshakeError, Listener, Socket, Tls};
 use super::memory::{MemoryBudget, Transfer};
 use super::reply::ReplyBody;
 use super::stream::{ClientStream, HEADS_BYTES_MAX, Heads};
@@ -91,6 +91,11 @@ pub enum LostConnection {
         client: SocketAddr,
     },
     NotAccepted(std::io::Error),
+    /// The TLS handshake with `client` failed because of a certificate.
+    CertificateRefused {
+        error: rustls::Error,
+        client: SocketAddr,
+    },
 }
 
 /// The application behind a server, which answers its requests.
@@ -192,7 +197,7 @@ impl<S: Service> Server<S> {
         };
         let socket = match tls {
             None => Some(socket),
-            Some(tls) => Box::pin(self.handshake(socket, tls)).await,
+            Some(tls) => Box::pin(self.handshake(socket, tls, client)).await,
         };
         if let Some(socket) = socket {
             let already_read = None;
@@ -201,10 +206,19 @@ impl<S: Service> Server<S> {
     }
 
     /// Performs the TLS handshake. Returns `None` if it fails, or if the server shuts down.
-    async fn handshake(&self, socket: Socket, tls: Tls) -> Option<Socket> {
-        tokio::select! {
+    async fn handshake(&self, socket: Socket, tls: Tls, client: SocketAddr) -> Option<Socket> {
+        let opened = tokio::select! {
             opened = tls.open(socket, S::IDLE_TIME) => opened,
-            () = self.shutdown.cancelled() => None,
+            () = self.shutdown.cancelled() => return None,
+        };
+        match opened {
+            Ok(socket) => Some(socket),
+            Err(HandshakeError::Certificate(error)) => {
+                let lost = LostConnection::CertificateRefused { error, client };
+                self.service.note_lost_connection(&lost);
+                None
+            }
+            Err(HandshakeError::Other) => None,
         }
     }
 

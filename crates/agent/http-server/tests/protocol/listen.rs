@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::either::Either;
-use tribune_http_server::listen::{Socket, Tls};
+use tribune_http_server::listen::{HandshakeError, Socket, Tls};
 use tribune_http_server::server::Stream as _;
 
 /// A client that sends the end of its handshake and a request in one write.
@@ -115,7 +115,51 @@ async fn plain_http_to_a_port_with_tls_gets_an_explanation() {
         answer.starts_with("HTTP/1.0 400 ") && answer.contains("needs HTTPS"),
         "{answer}"
     );
-    assert!(opened.is_none());
+    assert!(matches!(opened, Err(HandshakeError::Other)));
+}
+
+/// Returns the server's result of a handshake with `client`, which runs in a thread.
+async fn handshake_with(client: fn(std::net::TcpStream)) -> Result<Socket, HandshakeError> {
+    let (tls, _) = self_signed_tls();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    std::thread::spawn(move || client(socket));
+    let (stream, _) = listener.accept().await.unwrap();
+    tls.open(Either::Left(stream), Duration::from_secs(60))
+        .await
+}
+
+fn client_without_roots() -> ClientConnection {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider);
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(RootCertStore::empty());
+    let name = "localhost".try_into().unwrap();
+    ClientConnection::new(Arc::new(config.with_no_client_auth()), name).unwrap()
+}
+
+#[tokio::test]
+async fn a_refused_certificate_is_told_apart_from_a_scan() {
+    let refusing = handshake_with(|mut socket| {
+        assert!(client_without_roots().complete_io(&mut socket).is_err());
+        let _ = socket.read_to_end(&mut Vec::new());
+    });
+    assert!(matches!(
+        refusing.await,
+        Err(HandshakeError::Certificate(_))
+    ));
+
+    let scans: [fn(std::net::TcpStream); 3] = [
+        drop,
+        |mut socket| socket.write_all(&[0; 64]).unwrap(),
+        |mut socket| _ = client_without_roots().write_tls(&mut socket),
+    ];
+    for scan in scans {
+        assert!(matches!(
+            handshake_with(scan).await,
+            Err(HandshakeError::Other)
+        ));
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use tribune_api::decode::parse::DEPTH_MAX;
 use tribune_api::decode::{Unknown, decode};
+use tribune_storage::DiskError;
 
 use super::*;
 use crate::RestoreError;
@@ -287,10 +288,7 @@ fn a_stop_saves_only_what_the_save_under_way_has_not_written() {
         )
     };
     assert_eq!(ids(Ok(()), &["a"]), None);
-    assert_eq!(
-        ids(Err("no space".to_owned()), &["a"]).as_deref(),
-        Some("a")
-    );
+    assert_eq!(ids(Err(DiskError::Full), &["a"]).as_deref(), Some("a"));
     assert_eq!(ids(Ok(()), &["a", "b"]).as_deref(), Some("ab"));
 }
 
@@ -309,7 +307,7 @@ fn a_stop_saves_states_whose_save_has_failed() {
             .any(|effect| matches!(effect, Effect::Persist(_))),
         "{effects:?}"
     );
-    let last = world.core.stop(Some(Err("no space".to_owned())));
+    let last = world.core.stop(Some(Err(DiskError::Full)));
     let Some(Save::Replace(bytes)) = last else {
         panic!("the state is lost")
     };

@@ -111,8 +111,7 @@ fn begin_reboot(world: &mut World) -> (Duration, Duration) {
 /// Stops the agent.
 fn stop(world: &mut World, agent: Agent) {
     let saved = agent.saving.map(|(save, seq)| {
-        save.write_to(&mut world.disk)
-            .map_err(|error| error.to_string())?;
+        save.write_to(&mut world.disk)?;
         world.model.is_saved(seq);
         Ok(())
     });
@@ -335,8 +334,5 @@ pub fn saved(world: &mut World) -> RuleResult {
             world.count_fault("save failed");
         }
     }
-    step(
-        world,
-        Input::Persisted(result.map_err(|error| error.to_string())),
-    )
+    step(world, Input::Persisted(result))
 }

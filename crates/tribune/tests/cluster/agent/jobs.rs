@@ -53,6 +53,36 @@ fn a_failed_reload_stands_until_one_succeeds() {
 }
 
 #[test]
+fn a_reload_knows_that_a_certificate_file_is_missing() {
+    let dir = temp_dir();
+    let file = dir.path().join("agent.hcl");
+    fs::write(&file, "").unwrap();
+    let command = server(&dir.path().join("data")).arg(format!("-config-file={}", file.display()));
+    let agent = start(&command);
+
+    let missing = dir.path().join("missing.pem");
+    let tls = format!("tls {{ internal_rpc {{ ca_file = {missing:?} verify_outgoing = true }} }}");
+    fs::write(&file, format!("enable_agent_tls_for_checks = true\n{tls}")).unwrap();
+    assert!(agent.put("/v1/agent/reload", "").is_err());
+    await_failing(&agent, &["node1 reload file-missing"]);
+}
+
+#[test]
+fn a_watch_whose_program_is_missing_is_reported() {
+    let dir = temp_dir();
+    let watch = r#"watches = [{ type = "key" key = "a" args = ["/no/such/program"] }]"#;
+    let agent = start(&server(dir.path()).config(watch));
+    let mut value = 0;
+    let expected = vec!["node1 other file-missing".to_owned()];
+    wait_until_equal("the failing activities", &expected, || {
+        value += 1;
+        agent.put("/v1/kv/a", &value.to_string())?;
+        failing(&agent)
+    })
+    .unwrap();
+}
+
+#[test]
 fn a_client_agent_reports_its_lost_directory_and_says_when_it_stops() {
     let dir = temp_dir();
     let servers = [server(&dir.path().join("server"))];
@@ -99,7 +129,10 @@ fn an_agent_that_cannot_join_knows_why_it_has_no_server() {
         .unwrap();
     await_failing(
         &client,
-        &["web1 server-connection no-servers", "web1 join unknown"],
+        &[
+            "web1 server-connection no-servers",
+            "web1 join connection-refused",
+        ],
     );
 
     fs::remove_file(dir.path().join("identity.json")).unwrap();
