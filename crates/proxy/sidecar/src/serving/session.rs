@@ -31,15 +31,15 @@ use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision as Intention};
 use tribune_outcomes::Cause;
 
-use crate::access_log::Access;
 use crate::backends::{Planned, UNREADABLE_TEXT};
-use crate::counters::Counters;
-use crate::headers::{HeaderChanges, Sender};
-use crate::listener::{Listener, VirtualHost, VirtualHosts};
-use crate::monitor::{Monitor, role_name};
-use crate::normalizer::remove_identity;
-use crate::outcome::{CallOutcome, has_grpc_error};
-use crate::routing::{SelectedTarget, check_slashes, choose, find_route, with_request};
+use crate::serving::access_log::Access;
+use crate::serving::headers::{HeaderChanges, Sender};
+use crate::serving::listener::{Listener, VirtualHost, VirtualHosts};
+use crate::serving::normalizer::remove_identity;
+use crate::serving::routing::{SelectedTarget, check_slashes, choose, find_route, with_request};
+use crate::traffic::counters::Counters;
+use crate::traffic::monitor::{Monitor, role_name};
+use crate::traffic::outcome::{CallOutcome, has_grpc_error};
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
@@ -154,7 +154,8 @@ impl Connection {
         }
     }
 
-    /// Like `route`, for an HTTP request. This also has the balancer count how the request ends.
+    /// Like `route`, for an HTTP request.
+    #[inline]
     pub fn route_request(
         self: Rc<Self>,
         head: &mut Parts,
@@ -162,13 +163,7 @@ impl Connection {
         dispatch: Dispatch<'_>,
     ) -> Result<Decision, Refusal> {
         self.request_number.set(dispatch.request_number());
-        let decision = self.route(Some(head), origin);
-        if let Ok(Decision::Forward(forward)) = &decision
-            && let Some(tally) = &forward.tally
-        {
-            dispatch.count_in(tally);
-        }
-        decision
+        self.route(Some(head), origin)
     }
 
     /// Checks a request against the intentions, and decides whether to forward, answer or refuse
