@@ -6,6 +6,7 @@ use tribune_api::messages;
 use tribune_cluster::ClusterError;
 use tribune_http_api::HttpError;
 use tribune_http_server::reply::ErrorCause;
+use tribune_outcomes::Failure;
 use tribune_state::Refusal;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
@@ -56,6 +57,10 @@ pub enum RpcError {
     /// `auto_encrypt.allow_tls` or by giving the agent a valid ACL token.
     #[error("{0}")]
     Uncertified(String),
+    /// The server or the cluster is at fault, as with a full disk. `failure` describes that for
+    /// `tribune status`.
+    #[error("{text}")]
+    Fault { text: String, failure: Box<Failure> },
     /// Any other error, with the text that Consul's servers use for it.
     #[error("{0}")]
     Failed(String),
@@ -73,39 +78,46 @@ impl RpcError {
     /// cluster in standby (a mode that refuses all writes) is left unchanged, because nothing was
     /// written and a retry is safe.
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
-        let text = String::from_utf8_lossy(&reply.body).into_owned();
-        let error = HttpError {
-            cause: reply.cause,
-            ..HttpError::new(reply.status, text)
-        };
-        match RpcError::from(error) {
-            RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
+        let mut text = String::from_utf8_lossy(&reply.body).into_owned();
+        if is_write {
             // Consul's agents retry every call whose error contains the exact text of
             // `messages::NO_LEADER`. This write may already have been applied, and a retry would
             // apply it twice. So say the same thing in different words, which the agents do not
             // recognise.
-            RpcError::Failed(text) if is_write => {
-                RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
-            }
+            text = text.replace(messages::NO_LEADER, "the cluster has no leader");
+        }
+        match RpcError::of_response(reply.status, reply.cause, text, reply.failure.clone()) {
+            RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
             error => error,
+        }
+    }
+
+    fn of_response(
+        status: StatusCode,
+        cause: Option<ErrorCause>,
+        text: String,
+        failure: Option<Box<Failure>>,
+    ) -> RpcError {
+        match cause {
+            Some(ErrorCause::NoLeader) => RpcError::NoLeader { cause: None },
+            Some(ErrorCause::LeadershipLost) => RpcError::LeadershipLost,
+            Some(ErrorCause::Standby) => RpcError::Standby,
+            Some(ErrorCause::Stopping) => RpcError::Stopping,
+            None if status == StatusCode::TOO_MANY_REQUESTS => RpcError::Busy(text),
+            None | Some(ErrorCause::MissingToken | ErrorCause::DiskFull) => match failure {
+                Some(failure) if status.is_server_error() && !failure.cause.is_denial() => {
+                    RpcError::Fault { text, failure }
+                }
+                _ => RpcError::Failed(text),
+            },
         }
     }
 }
 
 impl From<HttpError> for RpcError {
     fn from(error: HttpError) -> RpcError {
-        match error.cause {
-            Some(ErrorCause::NoLeader) => RpcError::NoLeader { cause: None },
-            Some(ErrorCause::LeadershipLost) => RpcError::LeadershipLost,
-            Some(ErrorCause::Standby) => RpcError::Standby,
-            Some(ErrorCause::Stopping) => RpcError::Stopping,
-            None if error.status == StatusCode::TOO_MANY_REQUESTS => {
-                RpcError::Busy(error.text.into())
-            }
-            None | Some(ErrorCause::MissingToken | ErrorCause::DiskFull) => {
-                RpcError::failed(error.text)
-            }
-        }
+        let failure = error.failure();
+        RpcError::of_response(error.status, error.cause, error.text.into(), failure)
     }
 }
 

@@ -191,7 +191,7 @@ impl HttpError {
     }
 
     /// Describes the error for `tribune status`. Returns `None` if it is the client's own mistake.
-    fn failure(&self) -> Option<Box<Failure>> {
+    pub fn failure(&self) -> Option<Box<Failure>> {
         if self.cause == Some(ErrorCause::MissingToken) {
             return None;
         }

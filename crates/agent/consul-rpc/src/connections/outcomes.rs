@@ -10,15 +10,21 @@ use tribune_reporting::{
 };
 use tribune_state::acl::{Denial, DenialKind};
 
+/// The arguments of these methods contain secrets, which an error message may quote.
+const METHODS_WITH_SECRETS: [&str; 2] = ["ACL.", "Internal.Keyring"];
+
 /// The trackers of the agents whose calls have failed, by their addresses.
 pub(super) struct AgentOutcomes {
     agents: TrackerTable<IpAddr>,
+    /// Counts only the calls that access control refuses, as for the HTTP API.
+    refusals: TrackerTable<IpAddr>,
 }
 
 impl AgentOutcomes {
     pub fn new(outcomes: &Outcomes) -> AgentOutcomes {
         AgentOutcomes {
             agents: TrackerTable::new(outcomes),
+            refusals: TrackerTable::new(outcomes),
         }
     }
 
@@ -33,12 +39,20 @@ impl AgentOutcomes {
         failure: Failure,
         node: impl FnOnce() -> Option<String>,
     ) {
-        let activity = || {
-            let name = node().unwrap_or_else(|| address.to_string());
-            Activity::of(Part::ConsulAgent).named(&name)
+        let (table, part) = if failure.cause.is_denial() {
+            (&self.refusals, Part::ApiAccess)
+        } else {
+            (&self.agents, Part::ConsulAgent)
         };
-        self.agents
-            .with(&address, activity, |tracker| tracker.record(Some(failure)));
+        let name = || node().unwrap_or_else(|| address.to_string());
+        let activity = || Activity::of(part).named(&name());
+        let error = format!(
+            "a call from the Consul agent at {address}: {}",
+            failure.error
+        );
+        table.with(&address, activity, |tracker| {
+            tracker.failed(failure.cause, &error)
+        });
     }
 }
 
@@ -51,6 +65,7 @@ pub(super) fn failure_of_call(method: &str, error: &RpcError) -> Option<Failure>
             Cause::NoLeader
         }
         RpcError::Busy(_) => Cause::Overloaded,
+        RpcError::Fault { failure, .. } => failure.cause.clone(),
         RpcError::Denied => Cause::PermissionDenied { token },
         RpcError::Failed(message) => match DenialKind::decode(message)? {
             DenialKind::MissingPermission => Cause::PermissionDenied { token },
@@ -64,11 +79,18 @@ pub(super) fn failure_of_call(method: &str, error: &RpcError) -> Option<Failure>
         // The agent repeats the call at another server.
         RpcError::Standby | RpcError::Stopping => return None,
     };
+    let has_secrets = METHODS_WITH_SECRETS
+        .iter()
+        .any(|prefix| method.starts_with(prefix));
     let method = method.escape_debug();
     // Every operator may see the failure, and a denial names a token and a key or a service.
-    let text = match cause {
-        Cause::PermissionDenied { .. } => RpcError::Denied.to_string(),
-        Cause::TokenNotFound { .. } => Denial::UnknownToken.to_string(),
+    let text = match (&cause, error) {
+        (Cause::PermissionDenied { .. }, _) => RpcError::Denied.to_string(),
+        (Cause::TokenNotFound { .. }, _) => Denial::UnknownToken.to_string(),
+        (_, RpcError::Fault { .. }) if has_secrets => {
+            "the message is left out, because it may quote a secret".to_owned()
+        }
+        (_, RpcError::Fault { failure, .. }) => failure.error.clone(),
         _ => error.to_string(),
     };
     Some(Failure::new(cause, &format_args!("{method}: {text}")))
@@ -76,9 +98,21 @@ pub(super) fn failure_of_call(method: &str, error: &RpcError) -> Option<Failure>
 
 #[cfg(test)]
 mod tests {
+    use tribune_cluster::ClusterError;
+    use tribune_state::Refusal;
     use tribune_state::acl::{MissingPermission, Resource};
 
     use super::*;
+
+    #[test]
+    fn a_fault_of_the_cluster_is_a_failure_unlike_a_mistake_of_the_caller() {
+        let failure = failure_of_call("KVS.Apply", &ClusterError::DiskSpent.into()).unwrap();
+        assert!(failure.error.contains("cannot be written"), "{failure:?}");
+        assert_eq!(
+            failure_of_call("KVS.Apply", &Refusal::MissingSession.into()),
+            None
+        );
+    }
 
     #[test]
     fn a_refused_call_names_neither_the_key_nor_the_token() {

@@ -92,8 +92,11 @@ fn the_refused_calls_of_a_consul_agent_are_failures() {
         drop(consul.call("KVS.Get", &arguments));
     };
     with_steady_client(call, || {
-        let row = Observer::at(agent.http, "root").await_failure("consul-agent", "token-not-found");
+        let row = Observer::at(agent.http, "root").await_failure("api-access", "token-not-found");
         assert_eq!(row["Activity"]["Name"], "127.0.0.1");
-        assert_eq!(error_of(&row), "KVS.Get: ACL not found");
+        assert_eq!(
+            error_of(&row),
+            "a call from the Consul agent at 127.0.0.1: KVS.Get: ACL not found"
+        );
     });
 }
