@@ -252,6 +252,12 @@ impl AgentAccess {
         tokens.dns.or(&tokens.default)
     }
 
+    /// True if DNS has the same token as the agent itself, as on a client agent from `setup`.
+    pub fn dns_uses_agent_token(&self) -> bool {
+        let tokens = self.tokens.borrow();
+        !tokens.dns.is_anonymous() && tokens.dns == tokens.agent
+    }
+
     /// Returns the permissions of the recovery token if the caller presents that token.
     pub fn recovery_permissions(&self, caller: &Caller, node: &str) -> Option<Permissions> {
         let is_recovery_token = self.resolver.settings.is_enabled

@@ -23,7 +23,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
 use tribune_config::RuntimeConfig;
 use tribune_metrics::{Counter, Registry, Sample};
 use tribune_os::clock::unix_time;
-use tribune_reporting::{Cause, Failure, Outcomes};
+use tribune_reporting::{Cause, Failure, Outcomes, TokenUse};
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, Query};
 
@@ -307,7 +307,13 @@ impl Responder {
     }
 
     fn failure(&self, scope: &Scope, error: &FetchError) -> Box<Failure> {
-        Box::new(self.outcomes.failure_of_fetch(scope, error))
+        let mut failure = self.outcomes.failure_of_fetch(scope, error);
+        if let Cause::TokenNotFound { token } = &mut failure.cause
+            && self.access.dns_uses_agent_token()
+        {
+            *token = TokenUse::Agent;
+        }
+        Box::new(failure)
     }
 
     /// Resolves the datacenter label of a name. Returns `None` if there is no such datacenter.

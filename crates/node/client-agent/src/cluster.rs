@@ -37,7 +37,7 @@ use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 use super::ClientAgent;
 use crate::connection_outcomes::NO_SERVER_KNOWN;
 use crate::dns_memory::AgentMemory;
-use crate::server_connection::{ServerLink, lock};
+use crate::server_connection::ServerLink;
 
 /// How long the agent waits for a server to explain why there is no leader.
 const EXPLANATION_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -158,7 +158,7 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
     if let Some(cause) = own_cluster.why_no_server() {
         return Some(cause);
     }
-    if let Some(refusal) = lock(&link.dialer.refusal).clone() {
+    if let Some(refusal) = link.dialer.last_refusal() {
         return Some(refusal.error);
     }
     if !link.state().requests.is_connected() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tribune_reporting::{Cause, Failure, Tracker};
 
-use crate::server_connection::{ServerLink, lock};
+use crate::server_connection::ServerLink;
 
 /// How often the state of the connection is recorded.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(crate) fn failure(link: &ServerLink) -> Option<Failure> {
         }
         state.last_failure.clone()
     };
-    let own_cluster = link.dialer.own_cluster.borrow();
+    let own_cluster = link.dialer.own_cluster.borrow().clone();
     if let Some(reason) = own_cluster.why_no_server() {
         return Some(Failure::new(Cause::Unknown, &reason));
     }
@@ -31,7 +31,7 @@ pub(crate) fn failure(link: &ServerLink) -> Option<Failure> {
         return Some(Failure::new(Cause::NoServers, &NO_SERVER_KNOWN));
     }
     // A server that has answered with a refusal says more than another one that is down.
-    lock(&link.dialer.refusal).clone().or(last_failure)
+    link.dialer.last_refusal().or(last_failure)
 }
 
 /// Records the state of the connection until the future is dropped.

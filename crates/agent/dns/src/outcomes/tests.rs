@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use tribune_auth::agent_tokens::AgentAccess;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_metrics::Registry;
 use tribune_state::Store;
@@ -45,9 +46,15 @@ fn cluster() -> MemoryCluster {
 async fn recorded(cluster: MemoryCluster, hcl: &str, questions: &[&str]) -> Outcomes {
     let outcomes = Outcomes::default();
     let settings = tokio::sync::watch::channel(config(hcl)).1;
+    let access = AgentAccess::default();
+    let configured = |key| Caller::from(&*settings.borrow().settings.get::<String>(key));
+    access.tokens.send_modify(|tokens| {
+        tokens.agent = configured("acl.tokens.agent");
+        tokens.dns = configured("acl.tokens.dns");
+    });
     let (responder, mut empty_answers) = Responder::new(
         Arc::new(cluster),
-        Arc::default(),
+        Arc::new(access),
         settings,
         &Registry::new(),
         &outcomes,
@@ -160,6 +167,18 @@ async fn a_failed_lookup_has_the_cause_that_the_servers_gave() {
     assert_eq!(
         failure_with(|_| Some(ClusterError::UnknownRequest)).await,
         ["web 1/1 Unknown"]
+    );
+}
+
+#[tokio::test]
+async fn a_lost_token_that_dns_shares_with_the_agent_is_called_the_agents() {
+    let mut cluster = cluster();
+    cluster.has_memory = false;
+    cluster.refusal = |_| Some(ClusterError::Denied(Denial::UnknownToken));
+    let hcl = r#"acl { enabled = true tokens { agent = "same" dns = "same" } }"#;
+    assert_eq!(
+        counted(cluster, hcl, &["web.service.consul. A"]).await,
+        ["web 1/1 TokenNotFound { token: Agent }"]
     );
 }
 

@@ -172,6 +172,12 @@ impl Dialer {
         });
     }
 
+    /// Returns the last refusal by a server, if it still stands.
+    pub fn last_refusal(&self) -> Option<Failure> {
+        let refusal = lock(&self.refusal).clone()?;
+        Some(explain_refusal(refusal, &self.own_cluster.borrow()))
+    }
+
     pub fn record_refusal(&self, failure: Failure) {
         *lock(&self.refusal) = Some(failure);
     }
@@ -282,6 +288,22 @@ pub fn failure_of(address: SocketAddr, error: &io::Error) -> Failure {
     }
 }
 
+/// A cluster that has replaced the agent's own has another CA, so the usual advice about
+/// certificate files would not help.
+fn explain_refusal(refusal: Failure, own_cluster: &OwnCluster) -> Failure {
+    match own_cluster.earlier() {
+        Some(earlier) if refusal.cause == Cause::TlsFailed => {
+            let error = format!(
+                "the servers are a new cluster, which does not accept this agent's certificate \
+                 from the cluster {earlier}: start that cluster's servers, or restore a backup of \
+                 it with `tribune snapshot restore`"
+            );
+            Failure::new(Cause::TlsFailed, &error)
+        }
+        _ => refusal,
+    }
+}
+
 fn cause_of_connection(error: &io::Error) -> Cause {
     match TlsRefusal::fault_of(error) {
         Some(TlsFault::Expired) => Cause::CertificateInvalid,
@@ -308,4 +330,27 @@ async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
     let answer = decode_answer(&rows).map_err(io::Error::other)?;
     let system_row = (system_query.rows)(&answer.body);
     Ok(system_row.map(|system| system.cluster_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_replica::cluster_identity::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_replaced_cluster_explains_a_refused_certificate() {
+        let cluster = |id| ClusterId {
+            id: Uuid::from_u128(id),
+            recoveries: 0,
+            is_temporary: false,
+        };
+        let refusal = Failure::new(Cause::TlsFailed, &"unknown CA");
+        let original = OwnCluster::new(Some(cluster(1)), None);
+        assert_eq!(explain_refusal(refusal.clone(), &original), refusal);
+
+        let replaced = OwnCluster::new(Some(cluster(2)), Some(cluster(1)));
+        let explained = explain_refusal(refusal, &replaced);
+        assert!(explained.error.contains("tribune snapshot restore"));
+    }
 }
