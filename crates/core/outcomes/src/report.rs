@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::activity::{Activity, Part};
 use crate::balancer::BalancerState;
 use crate::cause::{Cause, Failure};
+use crate::server_notes::ServerNotes;
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
@@ -24,6 +25,9 @@ pub struct Report {
     /// The balancers that the process runs. It keeps reporting while it has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancerState>,
+    /// Set only in the reports that servers send for each other.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<ServerNotes>,
 }
 
 impl Report {
@@ -51,6 +55,7 @@ impl Report {
             activities: selected,
             omitted: 0,
             balancers,
+            notes: None,
         }
     }
 
@@ -174,6 +179,10 @@ pub struct Counts {
 }
 
 impl Counts {
+    pub fn fails_at_least_one_in(self, attempts: u64) -> bool {
+        self.failures.saturating_mul(attempts) >= self.attempts
+    }
+
     #[must_use]
     pub fn plus(self, other: Counts) -> Counts {
         Counts {
@@ -196,7 +205,7 @@ pub struct LastFailure {
 pub struct Failing {
     /// The time since the first of the failures.
     pub age_ms: u64,
-    /// The attempts of the last few seconds, which show how large a share fails now.
+    /// The attempts since ten seconds before the last failure. They show how large a share fails.
     pub recent: Counts,
 }
 

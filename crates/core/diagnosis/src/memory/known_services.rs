@@ -6,6 +6,8 @@ use std::sync::Arc;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::{Index, ServiceName, View};
 
+use super::age_ms;
+
 /// How long a removed service is remembered.
 const REMOVED_MS_MAX: u64 = 24 * 3_600_000;
 /// Limits the memory, because some platforms register every job under a new name.
@@ -35,13 +37,23 @@ impl KnownServices {
         // If too many services were removed, remember them for a shorter time.
         let mut age_ms_max = REMOVED_MS_MAX;
         loop {
-            removed_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < age_ms_max);
+            removed_at_ms.retain(|_, at_ms| age_ms(*at_ms, now_ms) < age_ms_max);
             if removed_at_ms.len() <= REMOVED_SERVICES_MAX {
                 break;
             }
             age_ms_max /= 2;
         }
         self.current = Arc::new(current);
+    }
+
+    /// Takes in the removed services that another server has told this one about.
+    pub fn add_removed(&mut self, names: &[String], now_ms: u64) {
+        for name in names {
+            let service = ServiceName::from(name.as_str()).folded();
+            if !self.was_removed(&service) && self.removed_at_ms.len() < REMOVED_SERVICES_MAX {
+                Arc::make_mut(&mut self.removed_at_ms).insert(service, now_ms);
+            }
+        }
     }
 
     pub fn was_removed(&self, service: &ServiceName) -> bool {

@@ -9,8 +9,10 @@
 mod answers;
 mod ask;
 mod calls;
+pub(super) mod clock_jumps;
 mod gather;
 mod no_leader;
+mod notes;
 mod probes;
 mod reports;
 pub(super) mod state;
@@ -32,6 +34,7 @@ use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
 
 use self::answers::Answers;
+use self::notes::Topic;
 use self::state::{Basis, DiagnosisState, Memory, Round};
 use crate::Server;
 
@@ -45,6 +48,10 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// While something is wrong, rounds follow each other closely, so that a server that loses the
+/// leader does not show problems that have long ended. To limit their CPU time, the interval is at
+/// least this many times as long as the work of one round.
+const TROUBLE_INTERVAL_FACTOR: u32 = 50;
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
 /// permissions may see.
@@ -138,34 +145,49 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         .complete(&mut leader_facts, terms, wall_ms());
     let was_leaderless = leader_facts.absence.is_some();
 
-    let server = server.clone();
+    let own_handle = server.clone();
     // The blocking task must own its data, so it updates copies of the cached health checks, the
     // history and the board. The copies replace those in `memory` once the round is complete.
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let mut board = memory.board.clone();
     let work = move || {
-        let outcomes = reports::update(&server, &mut board, held_reports);
+        let server = own_handle;
+        let work_began = Instant::now();
+        let (outcomes, held_notes) = reports::update(&server, &mut board, held_reports);
         let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
-        observe(Arc::make_mut(&mut history), &facts);
+        let repairs = observe(Arc::make_mut(&mut history), &facts);
         let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
-        diagnosis_state(&server)
-            .unfiltered
-            .store(Some(diagnosis.into()));
+        let notes = held_notes.map(|held| {
+            let for_new_servers = held.update(&facts.outcomes.reports, &diagnosis);
+            [
+                (Topic::Repairs, notes::of_repairs(repairs)),
+                (Topic::ForNewServers, for_new_servers),
+            ]
+        });
         let round = Round {
             made_at: Instant::now(),
             took: began.elapsed(),
+            next_round_in: interval_after(&diagnosis, work_began.elapsed()),
             basis,
             facts,
             history,
             diagnoses: Answers::default(),
             activities: Answers::default(),
         };
-        (round, checks, board)
+        diagnosis_state(&server)
+            .unfiltered
+            .store(Some(diagnosis.into()));
+        (round, checks, board, notes)
     };
-    let (round, checks, board) = spawn_blocking(work)
+    let (round, checks, board, notes) = spawn_blocking(work)
         .await
         .map_err(|_| ClusterError::Stopping)?;
+    for (topic, notes) in notes.into_iter().flatten() {
+        if let Some(notes) = notes {
+            Box::pin(notes::share(server, topic, notes)).await;
+        }
+    }
     let round = Arc::new(round);
     *memory = Memory {
         round: Some(round.clone()),
@@ -190,8 +212,9 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();
         loop {
-            // Diagnose the cluster. This fails only if the server is stopping, so ignore the error.
-            drop(fresh_round(server).await);
+            // A round fails only if the server is stopping.
+            let round = fresh_round(server).await;
+            let interval = round.map_or(IDLE_INTERVAL, |round| round.next_round_in);
             sleep(ROUND_AGE_MAX).await;
 
             // `memory.round` caches the facts from the last diagnosis. Drop it once it is outdated,
@@ -202,10 +225,23 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
             drop(memory);
 
             // Wait until the next periodic diagnosis is due, or until the leader changes.
-            drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
+            let pause = interval.saturating_sub(ROUND_AGE_MAX);
+            drop(timeout(pause, leader_changes.changed()).await);
         }
     };
-    tokio::join!(make_rounds, probes::run(server));
+    tokio::join!(
+        make_rounds,
+        probes::run(server),
+        clock_jumps::announce(server)
+    );
+}
+
+/// Returns the time until the next round that nobody has asked for.
+fn interval_after(diagnosis: &Diagnosis, work_time: Duration) -> Duration {
+    if diagnosis.total == 0 {
+        return IDLE_INTERVAL;
+    }
+    (work_time * TROUBLE_INTERVAL_FACTOR).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
 }
 
 /// Returns the series of the gauge `problems`: the number of problems of each kind and severity.

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use tribune_base::clock::whole_ms;
 use tribune_cluster::{ClusterStatus as _, HeldOutcomes, Signal, SignalOutcome};
 use tribune_diagnosis::facts::OutcomeFacts;
 use tribune_diagnosis::report::UncheckedReason;
-use tribune_outcomes::{Board, Report};
+use tribune_outcomes::{Board, Repair, Report};
 use tribune_replica::blocking_reads::ServerAccess as _;
 
 use super::ask::ask;
+use super::notes::HeldNotes;
 use crate::Server;
 
 /// The reports that the leader holds, or why there is no answer.
@@ -24,16 +26,44 @@ pub(super) async fn fetch(server: &Server) -> Fetched {
     }
 }
 
-/// Updates `board` with the leader's answer, and returns what it then knows.
-pub(super) fn update(server: &Server, board: &mut Board, fetched: Fetched) -> OutcomeFacts {
+/// Updates `board` with the leader's answer, and returns what this server then knows. Also returns
+/// what the leader holds of this server's notes, if it has answered.
+pub(super) fn update(
+    server: &Server,
+    board: &mut Board,
+    fetched: Fetched,
+) -> (OutcomeFacts, Option<HeldNotes>) {
     let now = server.shared.now();
-    if let Ok(held) = &fetched {
-        board.update(now, Duration::from_millis(held.leader_age_ms), decode(held));
+    let mut facts = OutcomeFacts::default();
+    let mut own_notes = None;
+    match fetched {
+        Ok(held) => {
+            let reports = decode(&held);
+            own_notes = Some(HeldNotes::among(&reports, server));
+            add_notes(&mut facts, &reports);
+            facts.is_incomplete = held.is_incomplete;
+            facts.leader_age_ms = held.leader_age_ms;
+            board.update(now, Duration::from_millis(held.leader_age_ms), reports);
+        }
+        Err(reason) => facts.not_fetched = Some(reason),
     }
-    OutcomeFacts {
-        reports: board.known_reports(now),
-        is_incomplete: fetched.as_ref().is_ok_and(|held| held.is_incomplete),
-        not_fetched: fetched.err(),
+    facts.reports = board.known_reports(now);
+    (facts, own_notes)
+}
+
+/// Adds the repairs and the missing services from the notes of all servers.
+fn add_notes(facts: &mut OutcomeFacts, reports: &[(Duration, Report)]) {
+    for (notes_age, report) in reports {
+        let Some(notes) = &report.notes else {
+            continue;
+        };
+        let repairs = notes.repairs.iter().map(|repair| Repair {
+            subject: repair.subject.clone(),
+            age_ms: repair.age_ms.saturating_add(whole_ms(*notes_age)),
+        });
+        facts.repairs.extend(repairs);
+        let missing = notes.missing_services.iter().cloned();
+        facts.missing_services.extend(missing);
     }
 }
 
