@@ -39,9 +39,12 @@ function rowsOf(list) {
 /** A reporter that has fallen silent says nothing about now. @param {RequestRow} row */
 const isFailing = ({ reports: [report], isSilent }) => !!report.Failing && !isSilent;
 
-/** @param {ActivityList | undefined} list */
+/** The lookups of a tag, which have a name, say nothing about the existing instances.
+ * @param {ActivityList | undefined} list */
 export const hasFailingLookups = (list) =>
-  rowsOf(list).some((row) => isFailing(row) && row.reports[0].Activity.Part === 'dns');
+  rowsOf(list)
+    .filter(isFailing)
+    .some(({ reports: [{ Activity }] }) => Activity.Part === 'dns' && !Activity.Name);
 
 /** One notice for each part that fails, so that healthy instances do not look like all is well. The
  * section on calls has its own. @param {ActivityList | undefined} list */

@@ -39,7 +39,8 @@ pub(super) fn are_requests_failing(list: &ActivityList) -> bool {
 fn requests_of(known: &KnownReport, row: &ActivityReport) -> Option<RecentRequests> {
     let name = &row.activity.name;
     let requests = match row.activity.part {
-        Part::Dns => "DNS lookups".to_owned(),
+        Part::Dns if name.is_empty() => "DNS lookups".to_owned(),
+        Part::Dns => format!("DNS lookups with {name}"),
         Part::Route => format!("route {name}"),
         Part::MeshCalls if row.activity.is_inbound => format!("mesh calls arriving from {name}"),
         Part::MeshCalls => format!("mesh calls from {name}"),

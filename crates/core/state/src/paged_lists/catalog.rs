@@ -740,7 +740,7 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// Finds the worst failing check of every node and instance, among the checks that `includes` accepts.
+/// Finds the worst failing check of every node and instance, among those that `includes` accepts.
 fn worst_checks<'a>(
     tables: &'a CatalogTables,
     includes: &dyn Fn(&CheckRow) -> bool,

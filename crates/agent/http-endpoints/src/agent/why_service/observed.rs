@@ -153,7 +153,9 @@ fn breaks_all_dns(api: &Api, trouble: &Trouble) -> bool {
 /// Describes where the DNS lookups of `service` fail, if they do anywhere.
 fn dns_note(api: &Api, troubles: &[Trouble], service: &str) -> Option<String> {
     let mut failing = troubles.iter().filter(|trouble| {
-        let is_of_lookups = trouble.activity.part == Part::Dns && trouble.is_of_service(service);
+        // The lookups of a tag that no instance has say nothing about the existing instances.
+        let Activity { part, name, .. } = &trouble.activity;
+        let is_of_lookups = *part == Part::Dns && name.is_empty() && trouble.is_of_service(service);
         is_of_lookups || breaks_all_dns(api, trouble)
     });
     let first = failing.next()?;
