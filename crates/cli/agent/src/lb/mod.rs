@@ -97,7 +97,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_json = false;
     let (log, telemetry) = install_log(flags.text_or("log-level", "info"), is_json)?;
     rlimit::raise();
-    // `-datacenter` selects only the services to balance, and is already in the balancers' settings.
+    // `-datacenter` selects only the services to balance, and is already in their settings.
     // Certificates and reports belong to the agent's own datacenter.
     let client = console.client(&flags.without("datacenter"))?;
     let result = runtime()?.block_on(async {

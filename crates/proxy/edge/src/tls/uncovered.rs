@@ -1,4 +1,4 @@
-//! Remembers the hosts of routes whose TLS handshakes fail because there is no certificate for them.
+//! Remembers the hosts of routes whose TLS handshakes fail for lack of a certificate.
 //!
 //! A route may be meant for plain HTTP only, so a missing certificate matters only while clients
 //! keep asking for it.
