@@ -23,6 +23,8 @@ pub(crate) struct Finding {
     /// Tells the problem from others of its kind. Findings with the same kind and key are merged.
     pub key: String,
     pub severity: Severity,
+    /// True if the problem stays critical once it is, although this finding may be a warning.
+    pub may_stay_critical: bool,
     pub reason: Reason,
     /// True if another finding with the same id comes from a part that is closer to the cause.
     pub is_cause_indirect: bool,
@@ -187,6 +189,8 @@ pub(crate) enum Dependency {
     LeaderClock,
     /// The load balancers on a node know their routes and instances.
     Balancers(NodeName),
+    /// Access control accepts the tokens of the `tribune lb` processes that use a node's agent.
+    BalancerTokens(NodeName),
     /// The agent that the `tribune lb` processes of a node use has not left the cluster.
     AgentOfBalancers(NodeName),
     /// A certificate of a load balancer, by its host or file.
@@ -222,12 +226,15 @@ impl Dependency {
         ]
     }
 
-    /// True if a service can work although this is broken. It is then a likely cause of failing
-    /// requests, but not a certain one.
+    /// True if requests can fail for another reason while this is broken. It is then a likely
+    /// cause of their failure, but not a certain one.
     pub fn is_only_likely_cause(&self) -> bool {
         matches!(
             self,
-            Dependency::EveryInstance(_) | Dependency::NodesOf(_) | Dependency::CallsFrom(_)
+            Dependency::EveryInstance(_)
+                | Dependency::NodesOf(_)
+                | Dependency::CallsFrom(_)
+                | Dependency::BalancerTokens(_)
         )
     }
 
@@ -245,6 +252,10 @@ impl Dependency {
 
     pub fn agent_of_balancers(node: &str) -> Dependency {
         Dependency::AgentOfBalancers(NodeName::from(node).folded())
+    }
+
+    pub fn balancer_tokens_on(node: &str) -> Dependency {
+        Dependency::BalancerTokens(NodeName::from(node).folded())
     }
 
     pub fn balancers_on(node: &str) -> Dependency {

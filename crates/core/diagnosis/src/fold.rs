@@ -35,6 +35,11 @@ pub(crate) fn fold(
     roots.retain(|root| !root.is_tentative && !history.is_aftermath(root));
     group_widespread(&mut roots, mutes);
     let mut problems = merge_equal_ids(roots);
+    for problem in &mut problems {
+        if problem.may_stay_critical && history.was_critical(&problem.id()) {
+            problem.severity = Severity::Critical;
+        }
+    }
     problems.order_by(Finding::compare_urgency);
     problems
 }
@@ -251,6 +256,7 @@ fn merge_equal_ids(mut findings: Vec<Finding>) -> Vec<Finding> {
 
 fn merge(first: &mut Finding, other: Finding) {
     first.severity = first.severity.worse_of(other.severity);
+    first.may_stay_critical |= other.may_stay_critical;
     first.note_time(other.since_ms);
     first.count = first.count.max(other.count);
     first.total = first.total.max(other.total);

@@ -26,6 +26,8 @@ pub struct Board {
     reports: SortedMap<Key, Entry>,
     /// When a leader last answered this server.
     last_answer_at: Duration,
+    /// The time since the election of that leader, as of its answer.
+    leader_age: Duration,
 }
 
 /// Identifies a reporter. The node comes last, so that the reporters with one id are neighbours.
@@ -62,8 +64,11 @@ impl Entry {
         self.age_when_fetched + now.saturating_sub(self.fetched_at)
     }
 
-    fn is_silent(&self) -> bool {
-        self.silence >= SILENCE_MIN
+    /// A reporter gets the whole time to reach a new leader, unless it was already silent before.
+    fn is_silent(&self, leader_age: Duration) -> bool {
+        let before_election = self.silence.saturating_sub(leader_age);
+        let since_election = self.silence.min(leader_age);
+        before_election.max(since_election) >= SILENCE_MIN
     }
 
     fn has_id_of(&self, other: &Entry) -> bool {
@@ -99,6 +104,7 @@ impl Board {
         // Time without a leader does not count, because nobody can report then.
         let gap = now.saturating_sub(self.last_answer_at).min(leader_age);
         self.last_answer_at = now;
+        self.leader_age = leader_age;
         if gap > FETCH_GAP_MAX {
             // This server may have missed a reporter's last report, and would call it silent.
             self.reports.clear();
@@ -156,13 +162,13 @@ impl Board {
         let mut known = Vec::new();
         for same_id in entries.chunk_by(|first, second| first.has_id_of(second)) {
             for entry in same_id {
-                let has_moved =
-                    entry.is_silent() && same_id.iter().any(|other| other.follows(entry, now));
+                let has_moved = entry.is_silent(self.leader_age)
+                    && same_id.iter().any(|other| other.follows(entry, now));
                 if !has_moved {
                     known.push(KnownReport {
                         report: entry.report.clone(),
                         age_ms: whole_ms(entry.age_at(now)),
-                        is_silent: entry.is_silent(),
+                        is_silent: entry.is_silent(self.leader_age),
                     });
                 }
             }
@@ -240,6 +246,18 @@ mod tests {
         board.update(seconds(90), seconds(2), Vec::new());
         assert_eq!(silent_flags(&board), [false]);
         assert_eq!(board.known_reports(seconds(90))[0].age_ms, 90_000);
+    }
+
+    #[test]
+    fn an_election_restarts_the_wait_for_a_report_but_ends_no_silence() {
+        for (elected_at, is_silent) in [(9, false), (10, true)] {
+            let mut board = board_with_a_balancer();
+            board.update(seconds(elected_at), OLD_LEADER, Vec::new());
+            board.update(seconds(elected_at + 9), seconds(9), Vec::new());
+            assert_eq!(silent_flags(&board), [is_silent]);
+            board.update(seconds(elected_at + 10), seconds(10), Vec::new());
+            assert_eq!(silent_flags(&board), [true]);
+        }
     }
 
     /// The report of a balancer that has the same id on every node.

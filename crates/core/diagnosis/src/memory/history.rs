@@ -2,9 +2,9 @@
 //! just ended. Their effects last a moment longer, and are not new problems.
 
 use tribune_outcomes::Repair;
-use tribune_sorted::SortedMap;
-use tribune_state::ServiceName;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::CheckRow;
+use tribune_state::{NodeName, ServiceName};
 
 use super::age_ms;
 use super::clock_offsets::ClockOffsets;
@@ -15,6 +15,7 @@ use super::starting_services::{InstanceGroup, StartingServices};
 use super::unsteady_checks::UnsteadyChecks;
 use crate::facts::Facts;
 use crate::finding::{Dependency, Finding};
+use crate::report::Severity;
 
 /// After a leader appears, it adds the other voters, and client agents connect and say so by
 /// gossip. That takes longer in a larger pool.
@@ -26,6 +27,8 @@ const FORMING_MS_MAX: u64 = 60_000;
 pub struct History {
     /// When each problem began, by its id.
     since_ms: SortedMap<String, u64>,
+    /// The ids of the critical problems.
+    critical: SortedSet<String>,
     servers: ServerStates,
     /// Since when there has been a leader without a gap, as far as this server has seen.
     led_since_ms: Option<u64>,
@@ -84,6 +87,15 @@ impl History {
             (id, since_ms.min(now_ms))
         });
         self.since_ms = since.collect();
+        let critical = problems
+            .iter()
+            .filter(|problem| problem.severity == Severity::Critical);
+        self.critical = critical.map(Finding::id).collect();
+    }
+
+    /// True if the problem was critical in the last observation.
+    pub(crate) fn was_critical(&self, id: &str) -> bool {
+        self.critical.contains(id)
     }
 
     pub(crate) fn since_ms(&self, id: &str) -> Option<u64> {
@@ -126,6 +138,11 @@ impl History {
     /// Returns since when the group has had new instances, but no usable one.
     pub(crate) fn starting_since_ms(&self, group: &InstanceGroup) -> Option<u64> {
         self.starts.since_ms(group)
+    }
+
+    /// Returns the node on which a removed service last had an instance, if that is known.
+    pub(crate) fn last_node_of(&self, service: &ServiceName) -> Option<&NodeName> {
+        self.services.last_node(&service.folded())
     }
 
     /// True if this or another server has seen the service leave the catalog.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use tribune_sorted::{SortedMap, SortedSet};
-use tribune_state::{Index, ServiceName, View};
+use tribune_sorted::SortedMap;
+use tribune_state::{Index, NodeName, ServiceName, View};
 
 use super::age_ms;
 
@@ -18,8 +18,15 @@ const REMOVED_SERVICES_MAX: usize = 2000;
 pub(super) struct KnownServices {
     /// The index of the catalog from which `current` was read.
     index: Option<Index>,
-    current: Arc<SortedSet<ServiceName>>,
-    removed_at_ms: Arc<SortedMap<ServiceName, u64>>,
+    current: Arc<SortedMap<ServiceName, NodeName>>,
+    removed: Arc<SortedMap<ServiceName, Removal>>,
+}
+
+#[derive(Clone, Debug)]
+struct Removal {
+    at_ms: u64,
+    /// Where the service last had an instance. `None` if only another server has seen it.
+    node: Option<NodeName>,
 }
 
 impl KnownServices {
@@ -30,15 +37,22 @@ impl KnownServices {
         }
         self.index = index;
 
-        let current = service_names(view);
-        let removed = self.current.iter().filter(|name| !current.contains(*name));
-        let removed_at_ms = Arc::make_mut(&mut self.removed_at_ms);
-        removed_at_ms.extend(removed.map(|name| (name.clone(), now_ms)));
+        let current = services_in(view);
+        let removed = Arc::make_mut(&mut self.removed);
+        for (service, node) in self.current.iter() {
+            if !current.contains_key(service) {
+                let removal = Removal {
+                    at_ms: now_ms,
+                    node: Some(node.clone()),
+                };
+                removed.insert(service.clone(), removal);
+            }
+        }
         // If too many services were removed, remember them for a shorter time.
         let mut age_ms_max = REMOVED_MS_MAX;
         loop {
-            removed_at_ms.retain(|_, at_ms| age_ms(*at_ms, now_ms) < age_ms_max);
-            if removed_at_ms.len() <= REMOVED_SERVICES_MAX {
+            removed.retain(|_, removal| age_ms(removal.at_ms, now_ms) < age_ms_max);
+            if removed.len() <= REMOVED_SERVICES_MAX {
                 break;
             }
             age_ms_max /= 2;
@@ -50,27 +64,36 @@ impl KnownServices {
     pub fn add_removed(&mut self, names: &[String], now_ms: u64) {
         for name in names {
             let service = ServiceName::from(name.as_str()).folded();
-            if !self.was_removed(&service) && self.removed_at_ms.len() < REMOVED_SERVICES_MAX {
-                Arc::make_mut(&mut self.removed_at_ms).insert(service, now_ms);
+            if !self.was_removed(&service) && self.removed.len() < REMOVED_SERVICES_MAX {
+                let removal = Removal {
+                    at_ms: now_ms,
+                    node: None,
+                };
+                Arc::make_mut(&mut self.removed).insert(service, removal);
             }
         }
     }
 
     pub fn was_removed(&self, service: &ServiceName) -> bool {
-        self.removed_at_ms.contains_key(service)
+        self.removed.contains_key(service)
+    }
+
+    pub fn last_node(&self, service: &ServiceName) -> Option<&NodeName> {
+        self.removed.get(service)?.node.as_ref()
     }
 }
 
-fn service_names(view: &View) -> SortedSet<ServiceName> {
-    let mut names = SortedSet::default();
+/// Returns each service, with the node of one of its instances.
+fn services_in(view: &View) -> SortedMap<ServiceName, NodeName> {
+    let mut services = SortedMap::new();
     let mut previous = None;
-    // The instances of a service follow each other, so most of them need no lookup in the set.
+    // The instances of a service follow each other, so most of them need no lookup in the map.
     for instance in view.catalog().all_instances() {
         let name = Some(instance.service.as_str());
         if name != previous {
-            names.insert(instance.service.folded());
+            services.insert(instance.service.folded(), instance.node.clone());
             previous = name;
         }
     }
-    names
+    services
 }

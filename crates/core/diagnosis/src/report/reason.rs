@@ -96,6 +96,10 @@ pub enum Reason {
 
     // Requests.
     NotInCatalog,
+    /// The catalog has no instance, because the node of the last one has left or was removed.
+    NodeLeft {
+        node: String,
+    },
     /// A part finds no instance, although `passing` instances pass all their checks.
     InstancesNotFound {
         passing: usize,

@@ -107,6 +107,9 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
         Reason::PlannedWork | Reason::ProxyNote => format!("{service_id} on {node}: {output}"),
 
         Reason::NotInCatalog => "callers ask for it, but the catalog has no instance".into(),
+        Reason::NodeLeft { node } => {
+            format!("its last instance was on {node}, which has left the cluster")
+        }
         Reason::InstancesNotFound { passing } => format!(
             "no instance is found, although the catalog has {}",
             counted(*passing, "passing instance")

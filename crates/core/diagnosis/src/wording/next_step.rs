@@ -98,6 +98,9 @@ pub(super) fn next_step(problem: &Problem) -> String {
             "Start and register an instance, or remove the route or the caller that asks for it."
                 .into()
         }
+        Reason::NodeLeft { node } => {
+            format!("Start the agent on {node} again, or start an instance on another node.")
+        }
         Reason::InstancesNotFound { .. } => {
             format!("Find the step at which the instances are left out on {node}.")
         }
@@ -251,6 +254,12 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
              in the data directory on {machine}. Then restart the agent."
         ),
         Cause::InvalidConfiguration => format!("Correct what the error names on {machine}."),
+        Cause::ProcessHangs if !problem.subject.service_id.is_empty() => {
+            format!(
+                "Restart the proxy {} on {}.",
+                problem.subject.service_id, problem.subject.node
+            )
+        }
         Cause::ProcessHangs => format!("Restart that process on {machine}."),
         Cause::NoServers
         | Cause::NoLeader

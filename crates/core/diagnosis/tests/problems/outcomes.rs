@@ -112,6 +112,43 @@ fn requests_are_critical_once_half_of_them_fail() {
 }
 
 #[test]
+fn requests_stay_critical_while_a_quarter_of_them_fails() {
+    let mut world = World::formed();
+    world.report("n1", Part::Route, "web", Cause::TimedOut);
+    let verdicts = [4, 5, 4, 3, 2, 4].map(|failures| {
+        let failing = world.last_report().activities[0].failing.as_mut();
+        failing.unwrap().recent.failures = failures;
+        world.diagnose().status == Verdict::Critical
+    });
+    assert_eq!(verdicts, [false, true, true, true, false, false]);
+}
+
+#[test]
+fn all_effects_of_a_balancers_deleted_token_end_with_it() {
+    let mut world = World::formed();
+    world.run_agents(&["n1"]);
+    let token = TokenUse::Request;
+    world.report("n1", Part::ApiAccess, "", Cause::TokenNotFound { token });
+    world.report("n1", Part::Route, "web", Cause::Unknown);
+    let token = TokenUse::Balancer;
+    world.report(
+        "n1",
+        Part::BalancerUpdates,
+        "",
+        Cause::TokenNotFound { token },
+    );
+    world.last_report().reporter.kind = ReporterKind::Balancer;
+    assert_eq!(world.ids(), ["balancer-failing/n1/name"]);
+
+    world.outcomes.reports.pop();
+    world.expect(&[]);
+    // The balancer has not read this service again yet.
+    world.now_ms += 5000;
+    world.outcomes.reports[0].age_ms = 5000;
+    world.expect(&[]);
+}
+
+#[test]
 fn dns_that_finds_nothing_is_compared_with_the_catalog() {
     let mut world = World::formed();
     world.set_instance("n1", "web", "passing");
@@ -210,6 +247,10 @@ fn removing_a_crashed_service_repairs_nothing() {
     world.remove_node("n1");
     let problem = world.expect(&["critical: shop is missing."]);
     assert_eq!(problem.callers.names, ["web"]);
+    assert_eq!(problem.reason, Reason::NodeLeft { node: "n1".into() });
+
+    world.set_node("n1", "serfHealth", "passing");
+    assert_eq!(world.diagnose().problems[0].reason, Reason::NotInCatalog);
 }
 
 #[test]
@@ -247,8 +288,8 @@ fn a_server_that_has_missed_a_cause_does_not_report_its_aftermath() {
     assert_eq!(other.repairs_to_share, []);
 
     // The requests fail again.
-    other.now_ms += 3000;
-    other.outcomes.repairs[0].age_ms += 3000;
+    other.now_ms += 7000;
+    other.outcomes.repairs[0].age_ms += 7000;
     assert_eq!(other.ids(), ["requests-failing/shop"]);
 }
 
@@ -327,7 +368,8 @@ fn the_first_client_agent_to_notice_the_jump_of_a_single_server_is_not_blamed() 
 #[test]
 fn a_balancer_without_a_usable_token_explains_its_other_refused_requests() {
     let mut world = World::formed();
-    world.report("n1", Part::ApiAccess, "", Cause::Unknown);
+    let token = TokenUse::Request;
+    world.report("n1", Part::ApiAccess, "", Cause::PermissionDenied { token });
     let token = TokenUse::Balancer;
     let refusals = world.report("n1", Part::ApiAccess, "", Cause::PermissionDenied { token });
     refusals.activity.name = REFUSED_REPORTS.to_owned();

@@ -71,9 +71,7 @@ fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
         _ if counts_refused_reports(failing.activity) => {
             let key = format!("{node}/token");
             let mut finding = failing.finding(ProblemKind::BalancerFailing, &key, now_ms);
-            // The balancer's other requests are refused too.
-            let refusals = (ProblemKind::AgentFailing, key_of(node, Part::ApiAccess));
-            finding.supersedes.push(refusals);
+            finding.breaks.push(Dependency::balancer_tokens_on(node));
             finding
         }
         (Part::Disk, cause) if *cause != Cause::TooManyOpenFiles => {
@@ -85,6 +83,10 @@ fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
             let key = format!("{node}/{name}");
             let mut finding = failing.finding(ProblemKind::BalancerFailing, &key, now_ms);
             finding.breaks.push(Dependency::balancers_on(node));
+            if failing.reporter.kind == ReporterKind::Balancer && failing.cause().is_denial() {
+                // The agent counts this process's refused reads too.
+                finding.breaks.push(Dependency::balancer_tokens_on(node));
+            }
             finding
         }
         (Part::Certificate, _) if failing.reporter.kind == ReporterKind::Balancer => {
@@ -100,7 +102,7 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     let node = failing.node();
     let part = failing.activity.part;
     let part_name = json_name(&part);
-    let key = key_of(node, part);
+    let key = format!("{}/{part_name}", node_key(node));
     let mut finding = failing.finding(ProblemKind::AgentFailing, &key, now_ms);
     // The star cannot be confused with a node, because a valid node name has none.
     let cause_name = json_name(failing.cause());
@@ -109,10 +111,6 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
         finding.breaks.push(Dependency::agent_of(node));
     }
     finding
-}
-
-fn key_of(node: &str, part: Part) -> String {
-    format!("{}/{}", node_key(node), json_name(&part))
 }
 
 fn severity(failing: &FailingActivity<'_>) -> Severity {

@@ -25,6 +25,10 @@ use crate::report::{ProblemKind, Severity};
 /// reach every agent. So a failure this soon after a repair does not prove that it goes on.
 const AFTER_REPAIR_MS: u64 = 2000;
 
+/// Requests become critical once half of them fail, and stay so while one in this many does.
+/// Otherwise, one bad instance of two would page somebody again and again.
+const STAYS_CRITICAL_ONE_IN: u64 = 4;
+
 /// An activity that is failing now.
 pub(super) struct FailingActivity<'a> {
     pub reporter: &'a Reporter,
@@ -67,9 +71,10 @@ impl<'a> FailingActivity<'a> {
         finding.since_ms = Some(now_ms.saturating_sub(self.age_ms()));
         let last_age_ms = self.last_failure.map_or(0, |last| last.age_ms);
         let failed_at_ms = reported_at_ms.saturating_sub(last_age_ms);
-        let after_repair_ms = match self.activity.part {
-            Part::BalancerUpdates => BALANCER_RETRY_MS_MAX,
-            _ => AFTER_REPAIR_MS,
+        let after_repair_ms = if self.may_await_balancer_retry() {
+            BALANCER_RETRY_MS_MAX
+        } else {
+            AFTER_REPAIR_MS
         };
         finding.may_outlast_repair_by(after_repair_ms, failed_at_ms);
         finding.depends_on = self.dependencies();
@@ -81,6 +86,10 @@ impl<'a> FailingActivity<'a> {
                 .insert(self.activity.service.clone());
         }
         if !self.activity.part.is_job() {
+            finding.may_stay_critical = self
+                .failing
+                .recent
+                .fails_at_least_one_in(STAYS_CRITICAL_ONE_IN);
             let requests = (self.activity.service.clone(), self.activity.part);
             finding
                 .as_effect
@@ -98,6 +107,16 @@ impl<'a> FailingActivity<'a> {
     /// Requests are critical if at least half of them fail.
     fn severity_of_requests(&self) -> Severity {
         Severity::critical_if(self.failing.recent.fails_at_least_one_in(2))
+    }
+
+    /// True if the failure can last until a balancer reads the catalog again. A balancer reads each
+    /// service separately, so a route can fail after its other updates have recovered.
+    fn may_await_balancer_retry(&self) -> bool {
+        match self.activity.part {
+            Part::BalancerUpdates => true,
+            Part::Route => self.cause().is_denial() || *self.cause() == Cause::Unknown,
+            _ => false,
+        }
     }
 
     /// Returns what the activity lacks, if every other activity of its node needs the same.
@@ -140,6 +159,12 @@ impl<'a> FailingActivity<'a> {
                 // The check is critical, and its output has the same error.
                 let service = ServiceName::from(self.activity.service.as_str()).folded();
                 dependencies.push(Dependency::ServiceChecks(service));
+            }
+            Part::Route if self.may_await_balancer_retry() => {
+                dependencies.push(Dependency::balancers_on(node));
+            }
+            Part::ApiAccess if self.cause().is_denial() => {
+                dependencies.push(Dependency::balancer_tokens_on(node));
             }
             Part::ServerConnection => dependencies.push(Dependency::agent_of(node)),
             Part::AntiEntropy | Part::HttpApi | Part::ConsulAgent => {

@@ -13,6 +13,7 @@ use crate::facts::ServicePair;
 use crate::finding::{Dependency, Escalation, Finding, service_key};
 use crate::report::{ProblemKind, Reason, Severity};
 use crate::rules::Evidence;
+use crate::shorten::cut_name;
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     let mut activities = failing_activities(evidence);
@@ -94,10 +95,22 @@ fn without_instance(
     // Say that the service is missing only to a viewer who can see every node.
     if evidence.viewer.reads_all(Resource::Node) && !evidence.viewer.audience.blocks_catalog {
         finding.kind = ProblemKind::ServiceMissing;
-        finding.reason = Reason::NotInCatalog;
+        finding.reason = why_missing(&service, evidence);
+        if let Reason::NodeLeft { node } = &finding.reason {
+            finding.subject.node.clone_from(node);
+        }
         finding.breaks = vec![Dependency::AnyInstance(service)];
     }
     Some(finding)
+}
+
+fn why_missing(service: &ServiceName, evidence: &Evidence<'_>) -> Reason {
+    match evidence.history.last_node_of(service) {
+        Some(node) if evidence.catalog.tables.node(node).is_none() => Reason::NodeLeft {
+            node: cut_name(node.as_str()),
+        },
+        _ => Reason::NotInCatalog,
+    }
 }
 
 /// One of the two ends at which the calls between two services of this datacenter are counted.
@@ -134,6 +147,7 @@ fn combine_with_other_end(finding: &mut Finding, failing: &FailingActivity<'_>) 
         finding.counts = Counts::default();
         finding.as_effect.requests.clear();
         finding.severity = Severity::Warning;
+        finding.may_stay_critical = false;
     } else {
         finding.is_cause_indirect = true;
     }
@@ -202,11 +216,9 @@ fn dependencies_of_attempt(failing: &FailingActivity<'_>, service: ServiceName) 
             | Cause::ErrorStatus { .. }
             | Cause::Unknown
     );
-    let is_about_token = failing.cause().is_denial();
     let mut dependencies = match failing.activity.part {
         Part::Route if is_about_instance => vec![Dependency::AnyInstance(service.clone())],
         Part::MeshCalls if is_about_instance => Dependency::of_destination(&service).into(),
-        Part::Route if is_about_token => return vec![Dependency::balancers_on(failing.node())],
         _ => return Vec::new(),
     };
     // A response cannot come from a lost node.

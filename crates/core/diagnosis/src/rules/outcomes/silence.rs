@@ -57,7 +57,6 @@ fn with_running_agent(known: &KnownReport, now_ms: u64) -> Finding {
     finding.depends_on = vec![
         Dependency::agent_of(node),
         Dependency::agent_of_balancers(node),
-        Dependency::Leader,
     ];
     finding.may_outlast_repair_by(NEXT_REPORT_MS_MAX, now_ms);
     finding
