@@ -30,8 +30,6 @@ export function remedy({ Code, Token }, problem) {
       return replaceToken(Token, problem);
     case 'permission-denied':
       return rich('Add the missing permission to that token on {machine}.', values);
-    case 'intention-denies':
-      return t('Allow the calls with an intention, or remove the upstream from the caller.');
     case 'datacenter-unreachable':
       return t('Check that its servers run, and test the links to them.');
     case 'overloaded':
@@ -50,6 +48,13 @@ export function remedy({ Code, Token }, problem) {
       return t('The application’s own log has the details.');
     case 'port-in-use':
       return rich('Free the port on {machine}, or choose another.', values);
+    case 'port-forbidden':
+      return rich(
+        'Choose a port above 1023, or let the process on {machine} use low ports.',
+        values,
+      );
+    case 'address-not-local':
+      return rich('Choose an address that {machine} has.', values);
     case 'port-blocked':
       return rich('Find what keeps connections from that port on {machine}.', values);
     case 'too-many-open-files':

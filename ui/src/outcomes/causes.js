@@ -44,8 +44,6 @@ export function observedCause({
       return t('{token} does not exist, or has expired.', { token: tokenName(Token) });
     case 'permission-denied':
       return t('{token} lacks a permission.', { token: tokenName(Token) });
-    case 'intention-denies':
-      return t('An intention denies the calls.');
     case 'no-instance':
       return t('No usable instance was found.');
     case 'connection-refused':
@@ -64,6 +62,10 @@ export function observedCause({
       return t('A certificate has expired, or is not valid yet.');
     case 'port-in-use':
       return t('Another program uses the port.');
+    case 'port-forbidden':
+      return t('The process may not use the port.');
+    case 'address-not-local':
+      return t('The machine does not have the address.');
     case 'port-blocked':
       return t('Connections do not arrive at the port.');
     case 'too-many-open-files':

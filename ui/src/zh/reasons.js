@@ -144,6 +144,9 @@ export default {
     '请让应用监听已注册的地址和端口，或更正注册信息。',
   'The application’s own log has the details.': '详情见应用自身的日志。',
   'Free the port on {machine}, or choose another.': '请释放 {machine} 上的该端口，或改用其他端口。',
+  'Choose a port above 1023, or let the process on {machine} use low ports.':
+    '请改用大于 1023 的端口，或允许 {machine} 上的进程使用低端口。',
+  'Choose an address that {machine} has.': '请改用 {machine} 拥有的地址。',
   'Find what keeps connections from that port on {machine}.':
     '请查明是什么阻止了连接到达 {machine} 上的该端口。',
   'Raise the limit of open files on {machine}.': '请调高 {machine} 上打开文件数的上限。',

@@ -374,7 +374,7 @@ impl From<ControlError> for HttpError {
             }
             // `Failed` is how a server rejects an invalid entry, intention or CA setting.
             ControlError::Disabled | ControlError::Failed(_) => HttpError::rejected(text),
-            ControlError::OldServers => HttpError::internal(text),
+            ControlError::OldServers | ControlError::WrongDate(_) => HttpError::internal(text),
         }
     }
 }

@@ -32,6 +32,9 @@ pub enum ControlError {
     /// A configuration entry or a discovery chain exceeds one of the mesh's limits.
     #[error("{0}")]
     OverLimit(String),
+    /// A new certificate is not valid by this machine's clock.
+    #[error("{0}")]
+    WrongDate(String),
     /// Any other failure, with the reason that a server or a library has given.
     #[error("{0}")]
     Failed(String),
@@ -95,6 +98,7 @@ impl From<ControlError> for ReadError {
         let cause = match &error {
             ControlError::Cluster(error) => cause_of_error(error, TokenUse::Proxy),
             ControlError::SigningLimit => Cause::Overloaded,
+            ControlError::WrongDate(_) => Cause::CertificateInvalid,
             ControlError::OverLimit(_) => Cause::InvalidConfiguration,
             _ => Cause::Unknown,
         };
@@ -106,6 +110,12 @@ impl From<ControlError> for ReadError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_certificate_that_does_not_fit_the_clock_is_a_known_cause() {
+        let error = ReadError::from(ControlError::WrongDate(String::new()));
+        assert_eq!(error.cause, Cause::CertificateInvalid);
+    }
 
     #[test]
     fn an_error_from_a_server_is_decoded_like_the_same_local_error() {

@@ -276,8 +276,8 @@ async fn sign_and_adopt(
 /// agent's current server, because the clock of either machine may be the wrong one.
 fn wrong_date_error(control: &MeshControl, error: &WrongDate) -> ControlError {
     match control.cluster.current_server() {
-        Some(server) => ControlError::failed(format!("cannot use the server {server}: {error}")),
-        None => ControlError::failed(error),
+        Some(server) => ControlError::WrongDate(format!("cannot use the server {server}: {error}")),
+        None => ControlError::WrongDate(error.to_string()),
     }
 }
 

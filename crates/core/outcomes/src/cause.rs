@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tribune_balancer_core::fault::FaultKind;
 use tribune_state::acl::Denial;
 
 /// The longest error message that is kept. A report has room for about a hundred of them.
@@ -56,8 +57,6 @@ pub enum Cause {
     PermissionDenied {
         token: TokenUse,
     },
-    /// An intention denies the call.
-    IntentionDenies,
 
     /// The part found no instance of the service that it could use.
     NoInstance,
@@ -80,6 +79,10 @@ pub enum Cause {
 
     /// Another program uses a port that the part needs.
     PortInUse,
+    /// The process lacks the permission to listen on a port, as it may for one below 1024.
+    PortForbidden,
+    /// The part should listen on an IP address that its machine does not have.
+    AddressNotLocal,
     /// The part listens on a port, but connections from its own machine do not arrive there.
     PortBlocked,
     /// The process or the machine has reached its limit of open files.
@@ -114,6 +117,26 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Returns the cause of a request that a load balancer or a mesh proxy could not serve.
+    /// `unread_cause` says why it cannot read the instances, in case that is the fault.
+    pub fn of_fault(kind: FaultKind, unread_cause: &Cause) -> Cause {
+        match kind {
+            FaultKind::NoInstance | FaultKind::NoHealthyInstance => Cause::NoInstance,
+            FaultKind::InstancesUnread => unread_cause.clone(),
+            FaultKind::AtLimit => Cause::Overloaded,
+            FaultKind::ConnectionRefused => Cause::ConnectionRefused,
+            FaultKind::Unreachable => Cause::Unreachable,
+            FaultKind::TimedOut => Cause::TimedOut,
+            FaultKind::ConnectionLost => Cause::ConnectionLost,
+            FaultKind::Tls => Cause::TlsFailed,
+            FaultKind::CertificateOutOfDate => Cause::CertificateInvalid,
+            FaultKind::TooManyOpenFiles => Cause::TooManyOpenFiles,
+            FaultKind::Status(status) => Cause::ErrorStatus { status },
+            FaultKind::InvalidRoute => Cause::InvalidConfiguration,
+            _ => Cause::Unknown,
+        }
+    }
+
     /// Returns the cause of a refusal by access control. `token` says which token the request had.
     pub fn of_denial(denial: &Denial, token: TokenUse) -> Cause {
         match denial {

@@ -32,6 +32,15 @@ pub fn cause_of_io(error: &io::Error) -> Cause {
     }
 }
 
+/// Like [`cause_of_io`], for the error of opening a port.
+pub fn cause_of_listen(error: &io::Error) -> Cause {
+    match error.kind() {
+        ErrorKind::PermissionDenied => Cause::PortForbidden,
+        ErrorKind::AddrNotAvailable => Cause::AddressNotLocal,
+        _ => cause_of_io(error),
+    }
+}
+
 /// Like [`cause_of_io`], for an error that is known to come from a file.
 pub fn cause_of_file(error: &io::Error) -> Cause {
     match error.kind() {

@@ -41,7 +41,7 @@ impl RouteTrackers {
         };
         let fault = traffic.last_fault.as_ref();
         let failure =
-            fault.map(|fault| Failure::new(cause_of(fault.kind, unread_cause), &fault.text));
+            fault.map(|fault| Failure::new(Cause::of_fault(fault.kind, unread_cause), &fault.text));
         let count = |tracker: &Tracker| tracker.add(counts, failure);
         if route.may_be_made_up() {
             self.table.with_existing(key, count);
@@ -66,24 +66,6 @@ impl CountedRoute {
     fn may_be_made_up(&self) -> bool {
         let kind = self.traffic.last_fault.as_ref().map(|fault| fault.kind);
         self.is_named_by_host && self.traffic.served == 0 && kind == Some(FaultKind::NoInstance)
-    }
-}
-
-fn cause_of(kind: FaultKind, unread_cause: &Cause) -> Cause {
-    match kind {
-        FaultKind::NoInstance | FaultKind::NoHealthyInstance => Cause::NoInstance,
-        FaultKind::InstancesUnread => unread_cause.clone(),
-        FaultKind::AtLimit => Cause::Overloaded,
-        FaultKind::ConnectionRefused => Cause::ConnectionRefused,
-        FaultKind::Unreachable => Cause::Unreachable,
-        FaultKind::TimedOut => Cause::TimedOut,
-        FaultKind::ConnectionLost => Cause::ConnectionLost,
-        FaultKind::Tls => Cause::TlsFailed,
-        FaultKind::CertificateOutOfDate => Cause::CertificateInvalid,
-        FaultKind::TooManyOpenFiles => Cause::TooManyOpenFiles,
-        FaultKind::Status(status) => Cause::ErrorStatus { status },
-        FaultKind::InvalidRoute => Cause::InvalidConfiguration,
-        _ => Cause::Unknown,
     }
 }
 

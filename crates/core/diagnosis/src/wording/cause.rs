@@ -249,7 +249,6 @@ fn observed(cause: &Cause, kind: ProblemKind) -> String {
             format!("{} does not exist, or has expired", token_name(*token))
         }
         Cause::PermissionDenied { token } => format!("{} lacks a permission", token_name(*token)),
-        Cause::IntentionDenies => "an intention denies the calls".into(),
         Cause::NoInstance => "no usable instance was found".into(),
         Cause::ConnectionRefused => "the connection is refused".into(),
         Cause::Unreachable => "the address cannot be reached".into(),
@@ -259,6 +258,8 @@ fn observed(cause: &Cause, kind: ProblemKind) -> String {
         Cause::TlsFailed => "the TLS handshake fails".into(),
         Cause::CertificateInvalid => "a certificate has expired, or is not valid yet".into(),
         Cause::PortInUse => "another program uses the port".into(),
+        Cause::PortForbidden => "the process may not use the port".into(),
+        Cause::AddressNotLocal => "the machine does not have the address".into(),
         Cause::PortBlocked => "connections do not arrive at the port".into(),
         Cause::TooManyOpenFiles => "the limit of open files is reached".into(),
         Cause::DiskFull => "the disk is full, or almost full".into(),

@@ -206,7 +206,6 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
                 token_name(*token)
             )
         }
-        Cause::IntentionDenies => ALLOW_CALLS.into(),
         Cause::DatacenterUnreachable { .. } => {
             "See whether its servers run, and test the links to them.".into()
         }
@@ -238,6 +237,10 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
         }
         Cause::ErrorStatus { .. } => "The application's own log has the details.".into(),
         Cause::PortInUse => format!("Free the port on {machine}, or choose another."),
+        Cause::PortForbidden => {
+            format!("Choose a port above 1023, or let the process on {machine} use low ports.")
+        }
+        Cause::AddressNotLocal => format!("Choose an address that {machine} has."),
         Cause::PortBlocked => format!("Find what keeps connections from that port on {machine}."),
         Cause::TooManyOpenFiles => format!("Raise the limit of open files on {machine}."),
         Cause::DiskFull => format!("Free some space on {machine}, but keep the agent's own files."),

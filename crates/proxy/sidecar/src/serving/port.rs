@@ -8,7 +8,7 @@ use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_base::task::{Task, boxed, spawn_blocking};
 use tribune_mesh_model::plan::{self, Plan};
 use tribune_mesh_model::stream::NOTE_CANNOT_LISTEN;
-use tribune_reporting::{Failure, PortTest, cause_of_io};
+use tribune_reporting::{Failure, PortTest, cause_of_listen};
 
 use crate::probe::{PORT_PURPOSE, PortState};
 use crate::serving::listener::{Listener, VirtualHosts};
@@ -69,7 +69,7 @@ impl Port {
                 let reason = &error.to_string();
                 monitor.warn("cannot listen: the proxy will retry", address, reason);
                 let text = format!("{NOTE_CANNOT_LISTEN} {address} ({purpose}): {reason}");
-                self.fault = Some(Failure::new(cause_of_io(&error), &text));
+                self.fault = Some(Failure::new(cause_of_listen(&error), &text));
             }
         }
         self.open.is_some()

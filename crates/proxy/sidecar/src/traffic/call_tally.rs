@@ -57,7 +57,7 @@ impl CallTally {
             failures: traffic.failed,
         };
         let last_failure = traffic.last_fault.map(|fault| {
-            let cause = cause_of(fault.kind, &history.lookup_cause);
+            let cause = Cause::of_fault(fault.kind, &history.lookup_cause);
             Failure::new(cause, &describe(&fault.text))
         });
 
@@ -102,23 +102,6 @@ impl CallTally {
 
     fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn cause_of(kind: FaultKind, lookup_cause: &Cause) -> Cause {
-    match kind {
-        FaultKind::NoInstance | FaultKind::NoHealthyInstance => Cause::NoInstance,
-        FaultKind::InstancesUnread => lookup_cause.clone(),
-        FaultKind::AtLimit => Cause::Overloaded,
-        FaultKind::ConnectionRefused => Cause::ConnectionRefused,
-        FaultKind::Unreachable => Cause::Unreachable,
-        FaultKind::TimedOut => Cause::TimedOut,
-        FaultKind::ConnectionLost => Cause::ConnectionLost,
-        FaultKind::Tls => Cause::TlsFailed,
-        FaultKind::CertificateOutOfDate => Cause::CertificateInvalid,
-        FaultKind::TooManyOpenFiles => Cause::TooManyOpenFiles,
-        FaultKind::Status(status) => Cause::ErrorStatus { status },
-        _ => Cause::Unknown,
     }
 }
 

@@ -62,6 +62,19 @@ fn each_end_of_a_call_reports_what_it_has_seen() {
 }
 
 #[test]
+fn a_sidecar_reports_an_address_that_its_machine_does_not_have() {
+    let command = AgentCommand::dev(program_path()).config("connect { run_sidecars = true }");
+    let agent = command.start().unwrap();
+    let upstream = json!({
+        "DestinationName": "db",
+        "LocalBindAddress": "192.0.2.1",
+        "LocalBindPort": free_port(),
+    });
+    register(agent.http, "web", json!({ "Upstreams": [upstream] }));
+    await_failing(agent.http, WEB_PROXY, "address-not-local", || {});
+}
+
+#[test]
 fn a_sidecar_in_the_agent_reports_a_port_in_use_until_it_is_free() {
     let command = AgentCommand::dev(program_path()).config("connect { run_sidecars = true }");
     let agent = command.start().unwrap();

@@ -16,7 +16,10 @@ impl ProxyFault {
     pub fn of(cause: &Cause) -> ProxyFault {
         match cause {
             Cause::ProcessHangs => ProxyFault::Hangs,
-            Cause::PortInUse | Cause::PortBlocked => ProxyFault::CannotListen,
+            Cause::PortInUse
+            | Cause::PortForbidden
+            | Cause::AddressNotLocal
+            | Cause::PortBlocked => ProxyFault::CannotListen,
             _ => ProxyFault::Outdated,
         }
     }
