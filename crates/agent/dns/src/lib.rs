@@ -124,7 +124,8 @@ fn respond(
         return (None, Response::Answer(bytes));
     }
 
-    if !is_cacheable(&request, limits, source) {
+    // The cache counts each answer that it gives as a client's lookup.
+    if request.is_probe() || !is_cacheable(&request, limits, source) {
         record_cache = None;
     }
     if let Some(cache) = &mut record_cache

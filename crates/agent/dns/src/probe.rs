@@ -61,6 +61,7 @@ pub async fn look_up(server: SocketAddr, name: &str) -> Result<Vec<Target>, Look
         name: &name,
         qtype: TYPE_SRV,
         bytes_max: crate::TCP_BYTES_MAX,
+        is_probe: true,
     };
     let answer = exchange::ask(server, &question, ANSWER_TIME_MAX).await?;
     match code(&answer).unwrap_or_default() {

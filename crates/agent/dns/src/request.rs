@@ -16,6 +16,8 @@ const ID_AND_FLAGS_BYTES: usize = 4;
 const OPCODE_MASK: u16 = 0x7800;
 /// The opcode of a standard query, the only one that is supported.
 const OPCODE_QUERY: u16 = 0;
+/// The reserved header flag Z, which marks the question of `tribune why service -try`.
+pub const FLAG_PROBE: u16 = 0x0040;
 /// The DO flag, in the lower 16 bits of the TTL field of an OPT record.
 pub const EDNS_FLAG_DNSSEC_OK: u16 = 0x8000;
 /// Selects the EDNS version from the upper 16 bits of the TTL field of an OPT record. The other
@@ -40,6 +42,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// True if the question comes from a probe, and so must not be counted as a client's lookup.
+    pub fn is_probe(&self) -> bool {
+        self.flags & FLAG_PROBE != 0
+    }
+
     /// Identifies the request in the log, by its client's address and the id that the client chose.
     pub fn label(&self, client: Option<IpAddr>) -> String {
         match client {

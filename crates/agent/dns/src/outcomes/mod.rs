@@ -147,6 +147,9 @@ impl LookupOutcomes {
         selection: Option<Selection>,
         source: &Source,
     ) -> Option<Tracker> {
+        if request.is_probe() {
+            return None;
+        }
         let (lookup, datacenter) = match lookup {
             Lookup::Elsewhere(label, lookup) => {
                 let scope = source.fetched.datacenters.get(label)?.as_ref()?;
@@ -187,6 +190,9 @@ impl LookupOutcomes {
 
     /// Counts a lookup that gets SERVFAIL, or no answer at all.
     pub fn count_failure(&self, request: &Request, lookup: &Lookup, failure: &Failure) {
+        if request.is_probe() {
+            return;
+        }
         let Failure { cause, error } = failure;
         let count = |tracker: &Tracker| {
             let name = shown_name(request, lookup);

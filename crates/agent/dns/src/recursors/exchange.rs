@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 use tribune_base::entropy::random_u64;
 
-use super::super::request::{EDNS_FLAG_DNSSEC_OK, Request, read_question, read_u16};
+use super::super::request::{EDNS_FLAG_DNSSEC_OK, FLAG_PROBE, Request, read_question, read_u16};
 use super::super::wire::{
     Code, FLAG_RECURSION_DESIRED, FLAG_RESPONSE, FLAG_TRUNCATED, HEADER_BYTES, Name, UDP_BYTES,
     Writer,
@@ -88,6 +88,7 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     } = question.request;
     let random_16_bits = random_u64() >> 48;
     let id = u16::try_from(random_16_bits).unwrap_or_default();
+    let probe_flag = if question.is_probe { FLAG_PROBE } else { 0 };
     let compresses_names = false;
     let mut writer = Writer::new(compresses_names);
 
@@ -98,7 +99,7 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     let additionals = u16::from(edns.is_some());
     for word in [
         id,
-        flags & FLAGS_PASSED,
+        (flags & FLAGS_PASSED) | probe_flag,
         questions,
         answers,
         authorities,

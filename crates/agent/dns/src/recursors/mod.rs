@@ -62,6 +62,8 @@ pub struct Question<'a> {
     pub qtype: u16,
     /// The longest answer that the client accepts.
     pub bytes_max: usize,
+    /// True to mark the question as a probe. Only this agent's own ports know that mark.
+    pub is_probe: bool,
 }
 
 /// Reads the response code from the header of a message.
@@ -150,6 +152,7 @@ impl Forwarder {
                 name: &request.name,
                 qtype: request.qtype,
                 bytes_max: limits.bytes_max,
+                is_probe: false,
             };
             return match self.ask(config, &question).await {
                 Some(answer) => passed_on(request, answer),
@@ -166,6 +169,7 @@ impl Forwarder {
             name: &target,
             qtype,
             bytes_max: TCP_BYTES_MAX,
+            is_probe: false,
         };
         // If no recursor answers, the client gets only the CNAME record, and can resolve its target
         // itself.

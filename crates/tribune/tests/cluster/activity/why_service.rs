@@ -86,7 +86,9 @@ fn the_probe_shows_the_step_that_fails() {
         2,
         &format!("tcp:  FAILED  cannot connect to {address}: Connection refused"),
     );
-    assert_eq!(why(http, "root", &[]).0, Some(0));
+    let (code, text) = why(http, "root", &[]);
+    assert_eq!(code, Some(0));
+    assert!(!text.contains("DNS lookups"), "probes were counted: {text}");
 
     let reader = grant(http, r#"service "web" { policy = "read" }"#);
     let refused = send(
