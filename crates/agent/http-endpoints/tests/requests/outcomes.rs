@@ -116,16 +116,18 @@ async fn a_refusal_counts_unless_it_answers_a_person_or_a_question_about_the_tok
 }
 
 #[tokio::test]
-async fn a_balancer_that_may_not_report_is_no_failure() {
+async fn the_refused_reports_of_a_balancer_are_counted_apart_from_other_refusals() {
     let api = api(r#"http_config { allow_write_http_from = ["10.0.0.0/8"] }"#);
     for route in ["report", "answer/1"] {
         let request = format!("PUT /v1/agent/load-balancers/{route}");
         assert_eq!(from_client(&api, &request, None).await, 403);
     }
-    assert_eq!(failures(&api), [""; 0]);
+    let refusals = failures(&api);
+    assert_eq!(refusals.len(), 1);
+    assert!(refusals[0].starts_with("ApiAccess load balancer reports "));
 
     assert_eq!(from_client(&api, "PUT /v1/kv/a", None).await, 403);
-    assert_eq!(failures(&api).len(), 1);
+    assert_eq!(failures(&api).len(), 2);
 }
 
 #[test]

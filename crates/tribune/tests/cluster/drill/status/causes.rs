@@ -82,6 +82,9 @@ fn truth(fault: &Fault) -> Truth {
             (_, Block::Reject) => (&[BLOCKED, REFUSED, CHECK], &[]),
         },
         Fault::FillDisk(_) => (&[DISK_FULL], &[SERVER_GONE]),
+        Fault::Terminate(program) if program.role == Role::Agent => {
+            (&[AGENT_LEFT, AGENT_GONE, REFUSED], &[CHECK, NOT_REGISTERED])
+        }
         Fault::Kill(program) | Fault::Terminate(program) => match program.role {
             Role::Agent => (&[AGENT_GONE, REFUSED], &[CHECK]),
             _ => (&[REFUSED, CHECK, REPORTER_GONE], &[]),
@@ -143,7 +146,9 @@ const AGENT_GONE: Statements = &[
     "server-port-silent",
     "gossip-silent",
 ];
+const AGENT_LEFT: Statements = &["agent-left", "node-left"];
 const SERVER_GONE: Statements = &["server-silent", "server-port-silent"];
+const NOT_REGISTERED: Statements = &["not-in-catalog"];
 const CUT_OFF: Statements = &["gossip-only", "node-cut-off"];
 const REPORTER_GONE: Statements = &["reporter-silent"];
 const DISK_FULL: Statements = &["disk-full", "disk-failing"];
