@@ -345,6 +345,16 @@ function ofRequests(reason, problem) {
           'Start and register an instance, or remove the route or the caller that asks for it.',
         ),
       };
+    case 'node-left': {
+      const values = { node: user(reason.Node ?? '') };
+      return {
+        why: rich('Its last instance was on {node}, which has left the cluster.', values),
+        next: rich(
+          'Start the agent on {node} again, or start an instance on another node.',
+          values,
+        ),
+      };
+    }
     case 'instances-not-found':
       return {
         why: t(

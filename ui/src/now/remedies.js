@@ -81,6 +81,11 @@ export function remedy({ Code, Token }, problem) {
     case 'invalid-configuration':
       return rich('Correct what the error names on {machine}.', values);
     case 'process-hangs':
+      if (problem.ServiceID)
+        return rich('Restart the proxy {id} on {node}.', {
+          id: user(problem.ServiceID),
+          node: user(problem.Node ?? ''),
+        });
       return rich('Restart that process on {machine}.', values);
   }
 }

@@ -56,6 +56,7 @@ interface Problem {
 
 /** The other fields depend on `Code`. */
 interface ProblemReason extends OutcomeCause {
+  Node?: string;
   Server?: string;
   Servers?: SomeNames;
   Voters?: number;

@@ -218,4 +218,9 @@ export default {
   'Envoy (on {name}) does not report its calls.': 'Envoy（位于 {name}）不报告其调用。',
   'There are too many failures to report.': '失败太多，无法全部报告。',
   'Some copied rows in {name} differ from those here.': '{name} 中部分复制的数据与此处不同。',
+  'Its last instance was on {node}, which has left the cluster.':
+    '其最后一个实例位于 {node}，该节点已离开集群。',
+  'Start the agent on {node} again, or start an instance on another node.':
+    '重新启动 {node} 上的 agent，或在其他节点上启动实例。',
+  'Restart the proxy {id} on {node}.': '重启 {node} 上的代理 {id}。',
 };
