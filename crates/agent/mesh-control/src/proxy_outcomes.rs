@@ -10,6 +10,9 @@ use tribune_mesh_control_core::{DESCRIBED_ID_START, ProxyFailure};
 use tribune_reporting::{Activity, Failure, Outcomes, Part, Tracker};
 use tribune_state::catalog::CheckStatus;
 
+/// After one of the agent's ports was blocked, proxies get this long to reach the agent again.
+const RECONNECT_MS_MAX: u64 = 10_000;
+
 pub(crate) struct ProxyTrackers {
     outcomes: Outcomes,
     failing: BTreeMap<Activity, FailingProxy>,
@@ -26,6 +29,16 @@ impl ProxyTrackers {
             outcomes,
             failing: BTreeMap::new(),
         }
+    }
+
+    /// True if one of the agent's own ports has recently failed its test.
+    pub fn was_agent_unreachable(&self) -> bool {
+        self.outcomes.activities().iter().any(|row| {
+            let is_own_port =
+                row.activity.part == Part::Listener && row.activity.service.is_empty();
+            let last_failure = row.last_failure.as_ref();
+            is_own_port && last_failure.is_some_and(|last| last.age_ms < RECONNECT_MS_MAX)
+        })
     }
 
     /// Records these failures, by proxy id. All other proxies count as working.
@@ -75,4 +88,23 @@ pub(crate) fn is_out_of_service(local: &Local, id: &str) -> bool {
 
 fn is_unregistered(id: &str) -> bool {
     id.starts_with(DESCRIBED_ID_START)
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_reporting::Cause;
+
+    use super::*;
+
+    #[test]
+    fn only_the_failed_test_of_its_own_port_makes_the_agent_unreachable() {
+        for (service, is_unreachable) in [("", true), ("shop", false)] {
+            let outcomes = Outcomes::default();
+            let port = outcomes.tracker(Activity::of(Part::Listener).for_service(service));
+            port.failed(Cause::PortBlocked, &"timed out");
+            outcomes.sample();
+            let trackers = ProxyTrackers::new(outcomes);
+            assert_eq!(trackers.was_agent_unreachable(), is_unreachable);
+        }
+    }
 }

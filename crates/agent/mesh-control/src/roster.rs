@@ -283,6 +283,10 @@ async fn run_rounds(
         shared
             .lock()
             .prune(&|id| local.service(id).is_some(), round_at_s);
+        let has_silent_proxy = shared.lock().has_silent_proxy(round_at_s);
+        if has_silent_proxy && trackers.was_agent_unreachable() {
+            shared.lock().excuse_silence(round_at_s);
+        }
         let mut longest_pause = shared.longest_pause_after(round_at_s);
         shared.publish(&local).await;
 

@@ -249,6 +249,17 @@ fn only_a_proxy_that_has_given_a_sign_of_life_can_hang() {
 }
 
 #[test]
+fn a_proxy_does_not_hang_while_its_heartbeats_cannot_arrive() {
+    let (mut roster, _, status) = with_proxy();
+    roster.confirm(status.version, None, 0);
+    roster.note_alive(status.version, 100);
+    assert!(!roster.has_silent_proxy(106) && roster.has_silent_proxy(107));
+    roster.excuse_silence(110);
+    assert!(roster.faults(119).is_empty() && roster.failures(119).is_empty());
+    assert_eq!(cause_of_failure(&roster, 120), Some(Cause::ProcessHangs));
+}
+
+#[test]
 fn a_proxy_that_hangs_still_does_after_a_new_plan() {
     for changed_s in [101, 120] {
         let (mut roster, connection, mut status) = with_proxy();

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::outcomes::Failure;
-use tribune_mesh_model::stream::{ProxyState, UnreadableInstances};
+use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, ProxyState, UnreadableInstances};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_sorted::SortedMap;
 
@@ -352,6 +352,27 @@ impl Roster {
         let was_hung = connection.is_hung(now_s);
         connection.alive_at_s = Some(now_s);
         is_first_heartbeat || was_hung
+    }
+
+    /// True if a proxy has missed two heartbeats, and so counts as hung or soon will.
+    pub fn has_silent_proxy(&self, now_s: u64) -> bool {
+        let mut connections = self
+            .members
+            .values()
+            .flat_map(|member| member.connections.values());
+        connections.any(|connection| connection.is_hung(now_s + ALIVE_INTERVAL_S))
+    }
+
+    /// Starts the wait for every proxy's heartbeat again. Call this while heartbeats cannot reach
+    /// the agent, because their absence then says nothing about the proxies.
+    pub fn excuse_silence(&mut self, now_s: u64) {
+        for member in self.members.values_mut() {
+            for connection in member.connections.values_mut() {
+                if let Some(alive_at_s) = &mut connection.alive_at_s {
+                    *alive_at_s = now_s;
+                }
+            }
+        }
     }
 
     /// Returns the next time at which a proxy will count as hung, unless it sends a heartbeat
