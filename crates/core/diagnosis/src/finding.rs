@@ -178,6 +178,8 @@ pub(crate) enum Dependency {
     /// The agent of a node runs, and reaches the servers.
     Agent(NodeName),
     Disk(NodeName),
+    /// Proxies and balancers can reach the ports of their agent.
+    AgentPorts(NodeName),
     /// The processes of a node can open files and connections.
     OpenFiles(NodeName),
     /// The token of a node's agent exists.
@@ -235,6 +237,7 @@ impl Dependency {
                 | Dependency::NodesOf(_)
                 | Dependency::CallsFrom(_)
                 | Dependency::BalancerTokens(_)
+                | Dependency::AgentPorts(_)
         )
     }
 
@@ -252,6 +255,10 @@ impl Dependency {
 
     pub fn agent_of_balancers(node: &str) -> Dependency {
         Dependency::AgentOfBalancers(NodeName::from(node).folded())
+    }
+
+    pub fn agent_ports_on(node: &str) -> Dependency {
+        Dependency::AgentPorts(NodeName::from(node).folded())
     }
 
     pub fn balancer_tokens_on(node: &str) -> Dependency {

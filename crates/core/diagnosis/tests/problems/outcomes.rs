@@ -605,6 +605,8 @@ fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
         ..check("db:1", "passing")
     };
     world.register("n1", Some(sidecar("db")), noted);
+    assert_eq!(world.diagnose().problems[0].reason, Reason::ProxyNote);
+    world.now_ms += 3000;
     let of_note = world.diagnose().problems.remove(0);
     assert_eq!(of_note.reason, Reason::Observed(Cause::ProcessHangs));
     let activity = world.report("n1", Part::ProxyUpdates, "db", Cause::ProcessHangs);
@@ -613,6 +615,29 @@ fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
     let problem = world.expect(&[summary]);
     assert_eq!(problem.reason, Reason::Observed(Cause::ProcessHangs));
     assert_eq!(problem.error, "raw error");
+}
+
+#[test]
+fn a_blocked_port_of_an_agent_explains_the_silence_of_its_proxies_and_balancers() {
+    let mut world = World::formed();
+    world.run_agents(&["n1"]);
+    world.set_with_sidecar("n1", "db", "passing");
+    let noted = CheckRow {
+        output: "Success\nThe proxy fails calls: it seems to hang.".to_owned(),
+        ..check("db:1", "passing")
+    };
+    world.register("n1", Some(sidecar("db")), noted);
+    world.report("n1", Part::Route, "db", Cause::Unknown);
+    world.last_report().reporter.kind = ReporterKind::Balancer;
+    world.outcomes.reports[0].is_silent = true;
+    world.report("n1", Part::Listener, "", Cause::PortBlocked);
+    assert_eq!(world.ids(), ["agent-failing/n1/listener"]);
+    assert_eq!(world.diagnose().problems[0].affected.names, ["db"]);
+
+    world.outcomes.reports.pop();
+    world.expect(&[]);
+    world.now_ms += 11_000;
+    assert_eq!(world.ids(), ["proxy-failing/db", "reports-missing/n1"]);
 }
 
 #[test]

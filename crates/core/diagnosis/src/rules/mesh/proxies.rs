@@ -10,11 +10,18 @@ use tribune_state::paged_lists::is_sidecar;
 use super::proxy_fault::ProxyFault;
 use super::proxy_notes;
 use crate::finding::{Dependency, Finding};
+use crate::memory::age_ms;
 use crate::report::{Reason, Severity};
 use crate::rules::Evidence;
 use crate::rules::catalog::instances::served_service;
 use crate::rules::catalog::{CatalogHealth, is_failing, of_check};
 use crate::rules::outcomes::{FailingActivity, failing_activities};
+
+/// If an agent's port is blocked, the agent reports that at most this long after it notes that a
+/// proxy is silent.
+const PORT_REPORT_MS_MAX: u64 = 3000;
+/// A proxy that can reach its agent again gives a sign of life within this time.
+const RECONNECT_MS_MAX: u64 = 10_000;
 
 /// The trouble of one proxy.
 struct Trouble<'a> {
@@ -27,10 +34,7 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     // An agent may write both a note and a report. The report replaces the note unless its fault is
     // milder, which it is if the agent knows no cause for an error.
     let mut by_proxy = SortedMap::<(NodeName, &str), Trouble<'_>>::new();
-    for trouble in noted(&evidence.catalog)
-        .into_iter()
-        .chain(reported(evidence))
-    {
+    for trouble in noted(evidence).into_iter().chain(reported(evidence)) {
         let key = (trouble.proxy.node.folded(), trouble.proxy.id.as_str());
         let is_milder = by_proxy
             .get(&key)
@@ -89,7 +93,8 @@ fn reported<'a>(evidence: &Evidence<'a>) -> Vec<Trouble<'a>> {
     troubles
 }
 
-fn noted<'a>(catalog: &CatalogHealth<'a>) -> Vec<Trouble<'a>> {
+fn noted<'a>(evidence: &Evidence<'a>) -> Vec<Trouble<'a>> {
+    let catalog = &evidence.catalog;
     let mut troubles = Vec::new();
     for check in catalog.checks.iter().filter(|check| !is_failing(check)) {
         let Some(note) = proxy_notes::note_in(check) else {
@@ -105,8 +110,7 @@ fn noted<'a>(catalog: &CatalogHealth<'a>) -> Vec<Trouble<'a>> {
             of_check(fault.kind(), "", check, catalog.now_ms).because(Reason::ProxyNote);
         note.clone_into(&mut finding.output);
         if fault == ProxyFault::Hangs {
-            let error = format!("{} on {}: {note}", proxy.id, proxy.node);
-            finding = finding.because(Cause::ProcessHangs).with_error(&error);
+            finding = explain_silence(finding, proxy, evidence);
         }
         troubles.push(Trouble {
             proxy,
@@ -115,6 +119,24 @@ fn noted<'a>(catalog: &CatalogHealth<'a>) -> Vec<Trouble<'a>> {
         });
     }
     troubles
+}
+
+/// A silent proxy hangs, unless it cannot reach its agent. So the cause stays open until the agent
+/// would have reported a blocked port.
+fn explain_silence(mut finding: Finding, proxy: &ServiceRow, evidence: &Evidence<'_>) -> Finding {
+    let now_ms = evidence.facts.now_ms;
+    let service = served_service(proxy);
+    finding.key = service.folded().to_string();
+    finding.as_effect.affected.insert(service.to_string());
+    finding.depends_on = vec![Dependency::agent_ports_on(proxy.node.as_str())];
+    finding.may_outlast_repair_by(RECONNECT_MS_MAX, now_ms);
+
+    let since_ms = evidence.history.since_ms(&finding.id()).unwrap_or(now_ms);
+    if age_ms(since_ms, now_ms) < PORT_REPORT_MS_MAX {
+        return finding;
+    }
+    let error = format!("{} on {}: {}", proxy.id, proxy.node, finding.output);
+    finding.because(Cause::ProcessHangs).with_error(&error)
 }
 
 /// Completes the findings about the proxies of one service, which are all of one kind.

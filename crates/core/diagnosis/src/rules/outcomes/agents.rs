@@ -110,6 +110,12 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     if part == Part::ServerConnection {
         finding.breaks.push(Dependency::agent_of(node));
     }
+    let is_own_port = part == Part::Listener
+        && failing.reporter.kind == ReporterKind::Agent
+        && failing.activity.service.is_empty();
+    if is_own_port {
+        finding.breaks.push(Dependency::agent_ports_on(node));
+    }
     finding
 }
 

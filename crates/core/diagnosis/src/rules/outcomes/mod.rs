@@ -172,6 +172,10 @@ impl<'a> FailingActivity<'a> {
             }
             Part::BalancerUpdates if self.reporter.kind == ReporterKind::Balancer => {
                 dependencies.push(Dependency::agent_of_balancers(node));
+                dependencies.push(Dependency::agent_ports_on(node));
+            }
+            Part::ProxyUpdates if *self.cause() == Cause::ProcessHangs => {
+                dependencies.push(Dependency::agent_ports_on(node));
             }
             _ => {}
         }

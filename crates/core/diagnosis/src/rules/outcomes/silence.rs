@@ -58,6 +58,9 @@ fn with_running_agent(known: &KnownReport, now_ms: u64) -> Finding {
         Dependency::agent_of(node),
         Dependency::agent_of_balancers(node),
     ];
+    if known.report.reporter.kind == ReporterKind::Balancer {
+        finding.depends_on.push(Dependency::agent_ports_on(node));
+    }
     finding.may_outlast_repair_by(NEXT_REPORT_MS_MAX, now_ms);
     finding
 }

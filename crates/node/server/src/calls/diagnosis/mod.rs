@@ -169,6 +169,7 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
             made_at: Instant::now(),
             took: began.elapsed(),
             next_round_in: interval_after(&diagnosis, work_began.elapsed()),
+            has_problems: diagnosis.total > 0,
             basis,
             facts,
             history,
@@ -281,8 +282,9 @@ fn is_fresh(round: &Round, server: &Server) -> bool {
         return false;
     }
     let is_too_soon_to_repeat = age < round.took * OUTDATED_ROUND_FACTOR;
-    let is_cluster_unchanged = round.basis == basis;
-    is_too_soon_to_repeat || is_cluster_unchanged
+    // A problem can end without a change of the basis, and another server may already say so.
+    let is_still_well = round.basis == basis && !round.has_problems;
+    is_too_soon_to_repeat || is_still_well
 }
 
 /// Returns the current leader, catalog index and similar values. Once any of them changes, the

@@ -84,6 +84,7 @@ pub(super) struct Round {
     pub took: Duration,
     /// When the next round is due, if nobody asks for one.
     pub next_round_in: Duration,
+    pub has_problems: bool,
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
