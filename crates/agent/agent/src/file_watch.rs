@@ -53,6 +53,11 @@ impl FileWatch {
         }
     }
 
+    /// Returns the state of the files when the configuration was read.
+    pub fn at_load(&self) -> &FileStamps {
+        &self.at_load
+    }
+
     /// Updates the list of watched files, for example to add a certificate file that the new
     /// configuration names. Call this after a successful reload.
     ///
@@ -103,7 +108,7 @@ struct ConfigFiles {
 /// The file system's metadata for each watched file. A difference means that a file was edited,
 /// replaced, added or removed. Symbolic links are followed, so a change of the target counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileStamps {
+pub struct FileStamps {
     /// The value is `None` for a file that is missing.
     by_path: SortedMap<PathBuf, Option<FileStamp>>,
 }
@@ -175,6 +180,19 @@ fn balancer_files(config: &RuntimeConfig) -> Vec<&String> {
 }
 
 impl FileStamps {
+    /// Returns a file that is gone in `later`, unless any file was also added or edited.
+    pub fn removal_without_edits(&self, later: &FileStamps) -> Option<&Path> {
+        let is_unchanged = |(path, stamp)| self.by_path.get(path) == Some(stamp);
+        let mut remaining = later.by_path.iter().filter(|(_, stamp)| stamp.is_some());
+        if !remaining.all(is_unchanged) {
+            return None;
+        }
+        let is_gone = |path| later.by_path.get(path).is_none_or(Option::is_none);
+        let mut earlier = self.by_path.iter();
+        let (path, _) = earlier.find(|(path, stamp)| stamp.is_some() && is_gone(*path))?;
+        Some(path)
+    }
+
     /// Adds `path` if it is a file. If it is a directory, adds the files that `is_watched` accepts.
     fn add_all(&mut self, path: &Path, is_watched: impl Fn(&Path) -> bool) {
         let Ok(entries) = fs::read_dir(path) else {
@@ -357,5 +375,25 @@ mod tests {
             before = after;
         }
         fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn a_removal_is_found_only_if_nothing_else_has_changed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [removed, kept] = ["a.hcl", "b.hcl"].map(|name| dir.path().join(name));
+        let stamps = || {
+            let mut stamps = FileStamps::default();
+            stamps.add_all(dir.path(), |_| true);
+            stamps
+        };
+        fs::write(&removed, "").unwrap();
+        fs::write(&kept, "").unwrap();
+        let earlier = stamps();
+        assert_eq!(earlier.removal_without_edits(&stamps()), None);
+
+        fs::remove_file(&removed).unwrap();
+        assert_eq!(earlier.removal_without_edits(&stamps()), Some(&*removed));
+        fs::write(&kept, "a mistake").unwrap();
+        assert_eq!(earlier.removal_without_edits(&stamps()), None);
     }
 }

@@ -24,7 +24,7 @@ use tribune_reporting::{Cause, Tracker, cause_of_file, cause_of_io};
 
 use crate::configured_services::ReloadableProber;
 use crate::configured_syncs::FileSyncs;
-use crate::file_watch::FileWatch;
+use crate::file_watch::{FileStamps, FileWatch};
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
 use crate::watch_handlers::Watches;
@@ -48,6 +48,8 @@ pub struct Reloader {
     pub load_balancers: LoadBalancers,
     /// Notices changes to the configuration files.
     pub files: FileWatch,
+    /// The state of the files when the configuration in force was read.
+    pub files_in_force: FileStamps,
     /// A gauge that is 1 after a failed reload, until a reload succeeds.
     pub has_failed: Gauge,
     pub tracker: Tracker,
@@ -64,7 +66,7 @@ impl Reloader {
         let result = self.apply().await;
         match &result {
             Ok(_) => self.tracker.succeeded(),
-            Err(error) => self.tracker.failed(cause_of(error), error),
+            Err(error) => self.record_failure(error),
         }
         let result = result.map_err(ReloadError::from);
         self.has_failed.set(result.is_err().into());
@@ -74,6 +76,21 @@ impl Reloader {
         }
         sd_notify::reloaded();
         result
+    }
+
+    fn record_failure(&self, error: &Failure) {
+        let cause = cause_of(error);
+        let removed = self
+            .files_in_force
+            .removal_without_edits(self.files.at_load());
+        match (&cause, removed) {
+            // The configuration worked until the file was removed, and nothing else has changed.
+            (Cause::InvalidConfiguration | Cause::Unknown, Some(removed)) => {
+                let message = format!("{} was removed: {error}", removed.display());
+                self.tracker.failed(Cause::FileMissing, &message);
+            }
+            _ => self.tracker.failed(cause, error),
+        }
     }
 
     /// Waits until a configuration file has changed. Never returns if `auto_reload_config` is off.
@@ -159,6 +176,7 @@ impl Reloader {
         self.watches.replace(new_watches).await;
         self.syncs.replace(&loaded.config.syncs).await;
         self.loaded = loaded;
+        self.files_in_force = self.files.at_load().clone();
         // The new configuration may name other certificate files.
         self.files.follow(&self.args, &self.loaded.config);
         Ok(ReloadOutcome {

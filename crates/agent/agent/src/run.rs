@@ -530,6 +530,7 @@ impl Agent {
             watches,
             syncs,
             load_balancers,
+            files_in_force: files.at_load().clone(),
             files,
             has_failed: registry.gauge("agent.reload.failed", Vec::new()),
             tracker: reload_tracker,

@@ -29,6 +29,7 @@ pub async fn keep_testing_data_dir(path: PathBuf, monitor: DirMonitor, outcomes:
     let mut directory = Directory::new(path, monitor);
     loop {
         sleep(TEST_PAUSE).await;
+        // The blocking thread must own `directory`, so it hands it back with the result.
         let mut test = pin!(spawn_blocking(move || (directory.test(), directory)));
         let finished = loop {
             match timeout(TEST_TIME_MAX, &mut test).await {
