@@ -78,9 +78,9 @@ pub enum Part {
     DnsForwarding,
     /// Requests to the HTTP API.
     HttpApi,
-    /// Requests to the HTTP API that access control refuses, and TLS handshakes that fail because of
-    /// a certificate. Only failures are counted, so that one refused program is noticed among many
-    /// that work.
+    /// Requests to the HTTP API that access control refuses, and TLS handshakes that fail because
+    /// of a certificate. Only failures are counted, so that one refused program is noticed among
+    /// many that work.
     ApiAccess,
     /// Requests or connections that a load balancer passes on. The name is that of the route, or
     /// the balancer's address if it has no routes.
