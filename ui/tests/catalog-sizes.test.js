@@ -71,7 +71,8 @@ for (const hasAcl of [false, true]) {
       ? ['', 'dc1/services', 'dc1/nodes', 'dc1/kv', 'dc1/balancers', 'dc1/cluster', 'dc1/acls']
       : []) {
       await anonymous.visit(path);
-      await anonymous.press('Continue without a token');
+      // The tab remembers this choice, so only the first page asks.
+      if (!path) await anonymous.press('Continue without a token');
       await anonymous.sees('Log in to see more');
       await assertSound(anonymous);
     }

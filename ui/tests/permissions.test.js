@@ -48,6 +48,10 @@ test('the first visit shows the login, unless the anonymous token can read somet
   assert.equal(page.url(), `${agent.url}/ui/east/services`);
   await page.press('Continue without a token');
   await page.sees('There is no service that you may read');
+  await page.reload();
+  await page.sees('There is no service that you may read');
+  // The steps below are first visits again.
+  await page.evaluate(() => sessionStorage.clear());
 
   await agent.put('kv/deploy/notes', 'public');
   await page.visit('east/kv/');

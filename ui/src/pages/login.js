@@ -12,6 +12,9 @@ import { t, user } from '../text.js';
 /** During an outage, the pages say more than the login would, so they do not wait for long. */
 const PROBE_MS_MAX = 2000;
 
+/** The key in `sessionStorage` that says that the visitor has chosen to go without a token. */
+const SKIPPED_KEY = 'login-skipped';
+
 const error = signal(/** @type {unknown} */ (null));
 const report = (/** @type {unknown} */ failed) => {
   error.value = failed;
@@ -74,21 +77,25 @@ async function canReadAnonymously() {
 /** Shows the login in place of any page that would be empty for lack of a token.
  * @param {{children: View}} props */
 export function LoginFirst({ children }) {
-  const isAnonymous = settings.hasAcl && !token.value;
-  const [isNeeded, setNeeded] = useState(isAnonymous ? undefined : false);
+  const mayNeedLogin = settings.hasAcl && !token.value && !sessionStorage.getItem(SKIPPED_KEY);
+  const [isNeeded, setNeeded] = useState(mayNeedLogin ? undefined : false);
   useEffect(() => {
-    if (!isAnonymous) return;
+    if (!mayNeedLogin) return;
     const tooLate = new Promise((done) => setTimeout(() => done(true), PROBE_MS_MAX));
     Promise.race([canReadAnonymously(), tooLate]).then(
       (canRead) => setNeeded(!canRead),
       () => setNeeded(false),
     );
   }, []);
+  function skip() {
+    sessionStorage.setItem(SKIPPED_KEY, 'true');
+    setNeeded(false);
+  }
   if (isNeeded === false || route.value.section === 'login') return children;
   return (
     isNeeded &&
     html`
-      <${LoginPage} onSkip=${() => setNeeded(false)} />
+      <${LoginPage} onSkip=${skip} />
     `
   );
 }
