@@ -101,6 +101,13 @@ test('a route and its service show the requests that work, and why others fail',
   await traffic.getByText('The connection is refused.').waitFor();
   await assertSound(page);
 
+  // The server runs no front door, but its first tab shows those of the others.
+  await page.navigate('dc1/balancers');
+  await page.getByRole('heading', { name: 'Front doors' }).waitFor();
+  await page.row('edge-1').getByText('failing').waitFor();
+  await page.row('edge-2').getByText('no requests').waitFor();
+  await assertSound(page);
+
   // The instance has no check, so only the requests tell that it is down.
   await page.navigate('dc1/services/shop');
   await page.sees('Failing on edge-1: requests through a load balancer.');

@@ -1,13 +1,23 @@
-// The load balancers of one agent: which instance gets requests, and why another gets none.
+// The datacenter's front doors at a glance, and the load balancers of one agent: which instance
+// gets requests, and why another gets none.
 import { get } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Copy, Head, needs, nodeAnchor, refusal } from '../parts/basics.js';
-import { Field, offset, pager } from '../parts/table.js';
+import { Field, PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
 import { lacks, may } from '../permissions.js';
 import { link, named, param, settings } from '../route.js';
-import { clock, t } from '../text.js';
+import { clock, t, user } from '../text.js';
 import { BalancedInstances, INSTANCE_ROWS_MAX } from './balanced.js';
+import {
+  ROUTES_PACE_MS,
+  doorAddresses,
+  doorKey,
+  missingDoors,
+  problemNotices,
+  routeState,
+  useFrontDoors,
+} from './doors.js';
 
 /** A front door may have thousands. */
 const SERVICES_MAX = 50;
@@ -59,6 +69,38 @@ const howToConfigure = (hasBuiltIn) => html`
   </p>
   <${Copy} text=${BLOCK_EXAMPLE} />
 `;
+
+/** @returns {Column<FrontDoor>[]} */
+const doorColumns = () => [
+  { title: t('node'), cell: (door) => nodeAnchor(door.Node) },
+  { title: t('address'), cell: (door) => user(doorAddresses(door)) },
+  { title: t('routes'), cell: (door) => String(door.RouteCount) },
+  {
+    title: t('last minute'),
+    // A route that has not been loaded may be failing.
+    cell: ({ Routes, RouteCount }) => Routes.length === RouteCount && routeState(Routes),
+  },
+];
+
+/** The front doors of the whole datacenter, which most agents do not run themselves. */
+function FrontDoorOverview() {
+  const loaded = useFrontDoors({ limit: PAGE_ROWS }, { isMain: false, paceMs: ROUTES_PACE_MS });
+  const doors = loaded.data?.FrontDoors ?? [];
+  if (doors.length === 0 && !loaded.data?.Errors?.length) return null;
+  return html`
+    <section>
+      <h2>${t('Front doors')}</h2>
+      ${missingDoors(loaded)} ${doors.map(problemNotices)}
+      ${
+        doors.length > 0 &&
+        html`
+          <${Table} rows=${doors} columns=${doorColumns()} id=${doorKey} />
+          <p><a href=${link('balancers/routes')}>${t('All routes')}</a></p>
+        `
+      }
+    </section>
+  `;
+}
 
 /** @param {'' | 'routes'} current */
 export const balancerTabs = (current) => html`
@@ -113,6 +155,12 @@ export function BalancersPage() {
       <${Field} name="node" label=${t('On another node')} onEnter />
     <//>
     ${!node && balancerTabs('')} ${!node && lacks('agent:read') && needs('agent:read')}
+    ${
+      !node &&
+      html`
+        <${FrontDoorOverview} />
+      `
+    }
     ${refusal({ error })}
     ${
       data?.length === 0 &&

@@ -8,6 +8,7 @@ import { isAway, link, query } from '../route.js';
 import { rich, t, user } from '../text.js';
 
 export const ROUTE_CHARS_MAX = 600;
+export const ROUTES_PACE_MS = 5000;
 
 /** @param {Params} params @param {{isMain: boolean, paceMs: number}} options Each request asks
  * other agents, which costs an event to all of them, so it is repeated less often than others.
@@ -66,6 +67,14 @@ export const doorNodes = (items) =>
     at > 0 && ', ',
     nodeAnchor(node),
   ]);
+
+/** What keeps a whole front door from working. @param {FrontDoor} door */
+export const problemNotices = ({ Node, Problems }) =>
+  Problems.map(
+    (text) => html`
+      <p class="notice critical">${nodeAnchor(Node)}${': '}${user(text, ROUTE_CHARS_MAX)}</p>
+    `,
+  );
 
 /** @param {ServedRoute[]} served */
 export const closedNotices = (served) =>

@@ -8,6 +8,7 @@ import { link } from '../route.js';
 import { clock, t, user } from '../text.js';
 import { BalancedInstances } from './balanced.js';
 import {
+  ROUTES_PACE_MS,
   ROUTE_CHARS_MAX,
   closedNotices,
   doorAddresses,
@@ -15,12 +16,13 @@ import {
   doorNodes,
   groupAlike,
   missingDoors,
+  problemNotices,
   routeState,
   servedRoutes,
   useFrontDoors,
   warningNotices,
 } from './doors.js';
-import { ROUTES_PACE_MS, problemNotices, routeOrigin } from './routes.js';
+import { routeOrigin } from './routes.js';
 
 /** @param {{origin: string}} props */
 export function RoutePage({ origin }) {

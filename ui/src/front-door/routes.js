@@ -8,17 +8,18 @@ import { isAway, param, serviceLink } from '../route.js';
 import { rich, t, user } from '../text.js';
 import { balancerTabs } from './balancers.js';
 import {
+  ROUTES_PACE_MS,
   ROUTE_CHARS_MAX,
   closedReason,
   doorAddresses,
   doorKey,
   missingDoors,
+  problemNotices,
   routeAnchor,
   routeState,
   useFrontDoors,
 } from './doors.js';
 
-export const ROUTES_PACE_MS = 5000;
 const BLOCK_EXAMPLE = 'load_balancer { routes_from_tags = true listen = ":8080" }';
 const TAG_EXAMPLE = 'tribune services register -name=web -port=8080 -tag=urlprefix-/web';
 
@@ -75,14 +76,6 @@ const warningColumns = () => [
 
 /** Two rows may have the same text. @template Row @param {Row[]} rows */
 const byPosition = (rows) => (/** @type {Row} */ row) => String(rows.indexOf(row));
-
-/** What keeps a whole front door from working. @param {FrontDoor} door */
-export const problemNotices = ({ Node, Problems }) =>
-  Problems.map(
-    (text) => html`
-      <p class="notice critical">${nodeAnchor(Node)}${': '}${user(text, ROUTE_CHARS_MAX)}</p>
-    `,
-  );
 
 /** @param {FrontDoor} door */
 function frontDoor(door) {

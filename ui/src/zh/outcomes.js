@@ -64,6 +64,7 @@ export default {
   'The front doors on {node} could not be asked.': '无法查询 {node} 上的入口。',
   'Front doors on other nodes may be missing.': '可能缺少其他节点上的入口。',
   'All routes': '所有路由',
+  'Front doors': '入口',
   'No front door that has answered has this route.': '已响应的入口都没有此路由。',
   'steps': '处理步骤',
   'front door': '入口',
