@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { Resolver } from 'node:dns/promises';
 import { after, test } from 'node:test';
 
-import { ACL, Agent } from './agents.js';
+import { ACL, Agent, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const LOOKUP_INTERVAL_MS = 200;
@@ -71,6 +71,25 @@ test('a cause is translated by its code, and stays English without a known one',
   assert.doesNotMatch(await textOf('known'), /moon|night/);
   for (const id of ['older', 'newer'])
     assert.match(await textOf(id), /the moon is full[^]*Wait for the night\./);
+});
+
+test('a missing service names the node that its last instance was on', async (t) => {
+  await until('web fails', async () => (await agent.get('status/problems')).Total > 0);
+  const diagnosis = await agent.get('status/problems');
+  const Reason = { Code: 'node-left', Node: 'c<1>' };
+  const missing = { ID: 'gone', Kind: 'service-missing', Cause: '', NextStep: '', Reason };
+  const Problems = [{ ...diagnosis.Problems[0], ...missing }];
+  for (const [locale, expected] of [
+    ['en-US', /last instance was on c<1>, which has left[^]*Start the agent on c<1> again/],
+    ['zh-CN', /最后一个实例[^]*c<1>/],
+  ]) {
+    const page = await tab(t, 'missing', { locale });
+    await page.route('**/v1/status/problems*', (route) =>
+      route.fulfill({ json: { ...diagnosis, Problems } }),
+    );
+    await page.navigate('dc1/');
+    assert.match(await page.locator('[data-id=gone]').innerText(), expected);
+  }
 });
 
 test('a service is not called "in DNS" while real lookups fail', async (t) => {
