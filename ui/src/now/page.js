@@ -74,10 +74,11 @@ function Tiles({ diagnosis }) {
     ],
     false,
   );
+  // Only the totals are shown, so one row is enough.
   const [pendingServices, pendingNodes] = useLive(
     [
-      failingOf(services.data) > 0 && pendingPath('services', { fold: true }),
-      failingOf(nodes.data) > 0 && pendingPath('nodes'),
+      failingOf(services.data) > 0 && pendingPath('services', { fold: true }, 1),
+      failingOf(nodes.data) > 0 && pendingPath('nodes', {}, 1),
     ],
     false,
   );

@@ -12,9 +12,9 @@ const ROWS_MAX = 1000;
 /** @typedef {{has: (check: NodeCheck) => boolean, hasSidecarOf: (instance: WhyInstance) => boolean}} PendingChecks */
 
 /** The path of the pending rows among those that `params` selects.
- * @param {string} list @param {Params} params */
-export const pendingPath = (list, params = {}) =>
-  `list/${list}${query({ ...params, status: 'pending', offset: '', limit: ROWS_MAX })}`;
+ * @param {string} list @param {Params} params @param {number} limit */
+export const pendingPath = (list, params = {}, limit = ROWS_MAX) =>
+  `list/${list}${query({ ...params, status: 'pending', offset: '', limit })}`;
 
 /** @param {{Status: string} | undefined} row */
 const isCritical = (row) => row?.Status === 'critical';
