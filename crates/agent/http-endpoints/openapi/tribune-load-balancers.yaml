@@ -798,6 +798,19 @@ components:
           items:
             $ref: '#/components/schemas/FrontDoorWarning'
           description: The first few warnings about the route or the host.
+        TagPrefixes:
+          type: object
+          description: >-
+            The prefixes with which a tag can declare a route. Present only if no route matches,
+            and the load balancer takes routes from tags.
+          required: [Fabio, Traefik]
+          properties:
+            Fabio:
+              type: string
+              description: The prefix of Fabio's tags.
+            Traefik:
+              type: string
+              description: The prefix of Traefik's tags, with the dot that follows it.
     UrlRoutingStep:
       type: object
       description: One step of a route, such as authentication or a rewrite.

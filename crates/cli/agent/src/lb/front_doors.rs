@@ -1,8 +1,11 @@
-//! Finds the front doors that `lb routes` and `why url` ask: the one at a status port, those of one
-//! node, those of the agent, or else all of the datacenter.
+//! Finds the front doors that `lb routes` and `why url` ask. The flag `-status-addr` or `-node`
+//! selects them. Without either, the commands ask the agent's own front doors first, and all those
+//! of the datacenter only if the agent has none.
+
+use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
-use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_cli_base::{Console, Failure, Flag, Parsed, decode};
 use tribune_client::api::visible;
 use tribune_client::raw::{self, Call};
 use tribune_client::{Client, Config, Error};
@@ -19,11 +22,10 @@ pub(super) const STATUS_FLAG: Flag = Flag::text(
      agent.",
 );
 
-const NO_TABLES: &str = "this address has no tables of routes: it is not the HTTP port of an agent \
-                         or the -status-listen of a balancer, or the version there is too old";
-const NONE_HERE: &str = "No load balancer here has a table of routes, as it would with \
-                         routes_from_tags. For a separate one, set -status-addr to its \
-                         -status-listen";
+const NO_TABLES: &str = "this address does not list routes. It must be the HTTP port of a recent \
+                         agent, or the -status-listen address of a recent load balancer";
+const NONE_HERE: &str = "No front door runs here. To ask a `tribune lb` process, pass its \
+                         -status-listen address as -status-addr";
 
 /// One question to front doors, in each of the two forms that the API has for it.
 pub(super) struct Request<'a> {
@@ -105,6 +107,19 @@ impl<'a> FrontDoors<'a> {
         Ok(list.front_doors)
     }
 
+    /// Returns the tags of each service in the catalog. The map is empty if they cannot be read,
+    /// as is the case at a status port.
+    pub fn service_tags(&self, console: &Console) -> BTreeMap<String, Vec<String>> {
+        if self.is_status_port {
+            return BTreeMap::new();
+        }
+        let request = raw::get(&self.client, "/v1/catalog/services", "", &[("stale", "")]);
+        let answer = console.try_wait(request);
+        answer
+            .and_then(|answer| decode::answer(&answer).ok())
+            .unwrap_or_default()
+    }
+
     fn nothing_found<T>(&self, list: &FrontDoorList<T>, failure: &str) -> Failure {
         if !list.errors.is_empty() {
             let errors: Vec<_> = list.errors.iter().map(error_text).collect();
@@ -121,9 +136,8 @@ impl<'a> FrontDoors<'a> {
             None => "in this datacenter".to_owned(),
         };
         Failure::text(format!(
-            "No load balancer {place} has reported a table of routes, as it would with \
-             routes_from_tags. For a separate one that does not report, set -status-addr to its \
-             -status-listen"
+            "No front door is known {place}. To ask a `tribune lb` process that does not report \
+             to an agent, pass its -status-listen address as -status-addr"
         ))
     }
 
@@ -164,6 +178,6 @@ pub(super) fn site_text(site: &Site) -> Option<String> {
     match (site.node.as_str(), site.process.as_str()) {
         ("", _) => None,
         (node, "") => Some(node.to_owned()),
-        (node, process) => Some(format!("{node}, for a separate load balancer on {process}")),
+        (node, process) => Some(format!("{node} (`tribune lb` on {process})")),
     }
 }

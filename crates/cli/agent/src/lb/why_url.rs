@@ -1,6 +1,7 @@
 //! `why url`: explains what a load balancer would do with a request, next to what has recently
 //! happened to real requests of the same route. With `-try`, it also sends a probe.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -9,7 +10,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_cli_observations::{EXIT_FAILING, describe_failed_step, format_probe, format_requests};
 use tribune_outcomes::ActivityReport;
 use tribune_outcomes::probe::ProbeStep;
-use tribune_routes::explain::Outcome;
+use tribune_routes::explain::{MistypedPrefix, Outcome};
 use tribune_routes::inquiry::ALL_URL_PATH;
 use tribune_routes::report::{URL_PATH, UrlReport};
 
@@ -44,9 +45,9 @@ datacenter. To ask a separate `{program} lb` process without an agent, pass its
 
     $ {program} why url -status-addr=127.0.0.1:9090 tcp://example.org:5432
 
-The command exits with 1 if the request would be refused, if there is no valid
-certificate, route or instance for it. It exits with 2 if the probe fails, or
-if real requests fail although they should work.
+The command exits with 1 if the request would be refused, or if there is no
+valid certificate, route or instance for it. It exits with 2 if the probe
+fails, or if real requests fail although they should work.
 ",
     flags: &[
         Flag::text("client", "The IP address of the client."),
@@ -106,11 +107,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         std::thread::sleep(PENDING_PAUSE);
     };
+    let lacks_route = |report: &UrlReport| report.explanation.tag_prefixes.is_some();
+    let service_tags = if reports.iter().any(lacks_route) {
+        front_doors.service_tags(console)
+    } else {
+        BTreeMap::new()
+    };
     let mut results = Vec::new();
     for report in reports {
         let machine = front_doors.machine(&report.site);
         let steps = probe.as_ref().map(|probe| probe.send(&report, &machine));
         results.push(UrlResult {
+            hints: mistyped_tags(&report, &service_tags),
             report,
             probe: steps.unwrap_or_default(),
         });
@@ -124,6 +132,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
+/// If no route matches, names the services with a tag that almost has the prefix of a routing tag.
+/// The rest of such a tag is left out, because it may contain a secret.
+fn mistyped_tags(report: &UrlReport, service_tags: &BTreeMap<String, Vec<String>>) -> Vec<String> {
+    let Some(prefixes) = &report.explanation.tag_prefixes else {
+        return Vec::new();
+    };
+    let hints = service_tags.iter().filter_map(|(service, tags)| {
+        let MistypedPrefix { found, expected } =
+            tags.iter().find_map(|tag| prefixes.find_typo(tag))?;
+        Some(format!(
+            "a tag of the service {service:?} starts with {found:?} instead of {expected:?}, so \
+             it is ignored"
+        ))
+    });
+    hints.take(HINTS_MAX).collect()
+}
+
 /// One front door's explanation, with the steps of the probe that was sent to it.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -132,6 +157,9 @@ struct UrlResult {
     report: UrlReport,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     probe: Vec<ProbeStep>,
+    /// Possible reasons why no route matches.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<String>,
 }
 
 impl UrlResult {
@@ -269,8 +297,14 @@ fn explanation_text(result: &UrlResult) -> String {
     for warning in &explanation.warnings {
         rows.push(("Warning", warning.text.clone()));
     }
+    for hint in &result.hints {
+        rows.push(("Hint", hint.clone()));
+    }
     block(&rows)
 }
+
+/// Limits the hints about mistyped tags, because one template may repeat a typo in many services.
+const HINTS_MAX: usize = 10;
 
 /// The exit code if no front door would serve the request.
 const EXIT_NOT_SERVED: u8 = 1;
@@ -290,7 +324,7 @@ mod tests {
     fn text_of(report: &UrlReport) -> String {
         text(&UrlResult {
             report: report.clone(),
-            probe: Vec::new(),
+            ..UrlResult::default()
         })
     }
 

@@ -9,6 +9,7 @@ mod left_out;
 mod listing;
 mod other_routes;
 mod question;
+mod tag_prefixes;
 
 use std::net::IpAddr;
 
@@ -20,6 +21,7 @@ pub use self::left_out::LeftOutInstances;
 pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
 pub use self::other_routes::OtherRoute;
 pub use self::question::{Question, QuestionError};
+pub use self::tag_prefixes::{MistypedPrefix, TagPrefixes};
 use crate::model::{
     Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
     forwarded_addresses,
@@ -59,6 +61,9 @@ pub struct Explanation {
     pub other_routes: Vec<OtherRoute>,
     /// The first few warnings that concern the chosen route or the request's host.
     pub warnings: Vec<WarningRow>,
+    /// The prefixes with which a tag can declare a route. Present only if no route matches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag_prefixes: Option<TagPrefixes>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +132,11 @@ pub fn explain(
 
     let has_path = entry.is_some_and(|entry| has_one_path(&entry.route));
     let is_tcp_route = entry.is_some_and(|entry| entry.route.transport.is_tcp());
+    let tag_prefixes = if end.outcome == Outcome::NoRoute {
+        TagPrefixes::of(table.settings())
+    } else {
+        None
+    };
     Ok(Explanation {
         listener: listener.name.clone(),
         outcome: end.outcome,
@@ -138,6 +148,7 @@ pub fn explain(
         steps: walk.steps,
         other_routes: other_routes::of(table, &request, listener, entry),
         warnings: warnings(table, left_out, &request, entry),
+        tag_prefixes,
     })
 }
 

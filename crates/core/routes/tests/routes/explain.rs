@@ -2,7 +2,8 @@
 
 use serde_json::json;
 use tribune_routes::explain::{
-    Explanation, LeftOutInstances, Listing, Outcome, Question, QuestionError, explain, listing,
+    Explanation, LeftOutInstances, Listing, Outcome, Question, QuestionError, TagPrefixes, explain,
+    listing,
 };
 use tribune_routes::model::{Problem, Warning};
 use tribune_routes::table::Table;
@@ -299,4 +300,28 @@ fn a_warning_starts_with_the_service_and_the_name_in_its_tags() {
         "{}",
         rows[0].text
     );
+}
+
+#[test]
+fn only_a_tag_that_almost_has_a_prefix_is_a_typo() {
+    let prefixes = TagPrefixes {
+        fabio: "urlprefix-".to_owned(),
+        traefik: "traefik.".to_owned(),
+    };
+    for (tag, expected) in [
+        ("url-prefix-/typo", Some("url-prefix-")),
+        ("UrlPrefix-/shop", Some("UrlPrefix-")),
+        ("urlprefix/shop", Some("urlprefix")),
+        ("treafik.enable=true", Some("treafik.")),
+        ("urlprefix-/shop", None),
+        ("Traefik.enable=true", None),
+        ("traefik", None),
+        ("traffic.class=gold", None),
+        ("int-urlprefix-/shop", None),
+        ("生产环境的标签", None),
+        ("", None),
+    ] {
+        let found = prefixes.find_typo(tag).map(|typo| typo.found);
+        assert_eq!(found, expected, "{tag}");
+    }
 }

@@ -120,7 +120,7 @@ fn a_separate_balancer_reports_through_its_agent_until_it_stops() {
     assert_eq!(reporter["Node"], "edge");
     let (code, routes) = run(&["lb", "routes", &format!("-http-addr={}", server.http)]);
     assert!(
-        code == Some(0) && routes.contains("separate") && routes.contains("urlprefix-/shop"),
+        code == Some(0) && routes.contains("`tribune lb` on") && routes.contains("urlprefix-/shop"),
         "{routes}"
     );
 
