@@ -15,6 +15,8 @@ pub(crate) type Params<'a> = &'a [(&'static str, &'a str)];
 pub(crate) struct Agent {
     pub client: Client,
     pub runtime: Runtime,
+    /// True if the cluster is known to have no leader. Reads are then stale, and do not wait.
+    pub is_leaderless: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +43,7 @@ impl Agent {
         Ok(Agent {
             client: console.client(flags)?,
             runtime: runtime()?,
+            is_leaderless: false,
         })
     }
 
@@ -57,7 +60,11 @@ impl Agent {
 
     /// Sends a GET request, and returns the response as untyped JSON.
     pub fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
-        let request = raw::get(&self.client, route, name, params);
+        let mut params = params.to_vec();
+        if self.is_leaderless {
+            params.push(("stale", ""));
+        }
+        let request = raw::get(&self.client, route, name, &params);
         Ok(self.runtime.block_on(request)?)
     }
 

@@ -354,6 +354,7 @@ fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), 
         Agent {
             client,
             runtime: runtime()?,
+            is_leaderless: false,
         },
         id,
     ))

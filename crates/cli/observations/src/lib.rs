@@ -3,11 +3,13 @@
 
 #![forbid(unsafe_code)]
 
+mod missing_service;
 mod outage;
 mod probe;
 mod requests;
 
-pub use self::outage::stale_without_leader;
+pub use self::missing_service::describe_last_instance;
+pub use self::outage::notice_missing_leader;
 pub use self::probe::{describe_failed_step, format_probe};
 pub use self::requests::{RecentRequests, format_requests};
 

@@ -11,7 +11,9 @@ use std::collections::HashMap;
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, shell_word, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_cli_observations::{EXIT_FAILING, format_probe, stale_without_leader};
+use tribune_cli_observations::{
+    EXIT_FAILING, describe_last_instance, format_probe, notice_missing_leader,
+};
 use tribune_client::api::balancing::{BalancedInstance, BalancedService};
 use tribune_client::api::duration::GoDuration;
 use tribune_client::api::messages::{
@@ -101,10 +103,12 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         ));
     };
     let as_json = wants_json(flags)?;
-    let flags = &stale_without_leader(console, flags)?;
     let client = console.client(flags)?;
     let wants_probe = flags.bool("try");
     let mut request = raw::read(&client, (ROUTE, name), &[]);
+    if notice_missing_leader(console, &client) {
+        request = request.stale();
+    }
     for tag in flags.list("tag") {
         request = request.option("tag", tag);
     }
@@ -126,7 +130,8 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     let is_failing =
         has_probe_failed || (wants_probe && activity.is_some_and(are_requests_failing));
     if !why.known {
-        let mut failure = unknown_service(name, &why);
+        let last_instance = describe_last_instance(console, &client, name);
+        let mut failure = unknown_service(name, &why, last_instance.as_deref());
         if is_failing {
             failure.code = EXIT_FAILING;
         }
@@ -143,15 +148,16 @@ fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     Ok(())
 }
 
-fn unknown_service(name: &str, why: &Why) -> Failure {
-    let hint = match (&why.removed, why.nearest.as_slice()) {
-        (Some(WhyRemoval { id, check_id, ago }), _) => format!(
+fn unknown_service(name: &str, why: &Why, last_instance: Option<&str>) -> Failure {
+    let hint = match (&why.removed, last_instance, why.nearest.as_slice()) {
+        (Some(WhyRemoval { id, check_id, ago }), _, _) => format!(
             ". The agent removed {id} {} ago, because its check {check_id} was critical for longer \
              than DeregisterCriticalServiceAfter",
             rounded(*ago)
         ),
-        (None, []) => String::new(),
-        (None, names) => format!("; did you mean {}?", names.join(" or ")),
+        (None, Some(sentence), _) => format!(". {sentence}"),
+        (None, None, []) => String::new(),
+        (None, None, names) => format!("; did you mean {}?", names.join(" or ")),
     };
     Failure::text(format!("No service {name:?} is known{hint}"))
 }

@@ -152,6 +152,9 @@ impl ObservedCalls {
 /// Reads the leader's statistics about the call, of which there is one for each datacenter that it
 /// goes to. The list is empty if they cannot be read.
 fn read_statistics(catalog: &Catalog, call: Call<'_>) -> Vec<TrafficPair> {
+    if catalog.agent.is_leaderless {
+        return Vec::new();
+    }
     let params = [("service", call.destination)];
     let Ok(Traffic { mut pairs, .. }) = catalog.agent.get("/v1/connect/traffic", "", &params)
     else {

@@ -20,7 +20,7 @@ mod step;
 use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_cli_observations::{EXIT_FAILING, stale_without_leader};
+use tribune_cli_observations::{EXIT_FAILING, notice_missing_leader};
 use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::proxy_plan::CallPath;
 
@@ -74,8 +74,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         destination,
     };
     let as_json = wants_json(flags)?;
-    let flags = &stale_without_leader(console, flags)?;
-    let catalog = Catalog::read(Agent::new(console, flags)?, flags.given("datacenter"))?;
+    let mut agent = Agent::new(console, flags)?;
+    agent.is_leaderless = notice_missing_leader(console, &agent.client);
+    let catalog = Catalog::read(agent, flags.given("datacenter"))?;
 
     let (report, verdict) = diagnose(&catalog, call, flags.bool("try"))?;
     let text = report.to_text(&verdict);

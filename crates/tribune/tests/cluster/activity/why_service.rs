@@ -1,11 +1,15 @@
 //! `why service` next to real requests, and its probe.
 
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tribune_testkit::{AgentCommand, wait_until};
 
-use super::{Observer, grant, register_web, secret, with_lookups};
+use super::{Observer, grant, register_web, secret, with_lookups, with_steady_client};
+use crate::client_agents::resolve;
 use crate::support::calls::{CLOSED, await_text, eventually, send};
 use crate::{program, program_path, temp_dir};
 
@@ -161,6 +165,128 @@ fn a_taken_node_name_is_shown_as_the_cause_of_a_missing_instance() {
         text.contains("out: the agent cannot write it to the catalog"),
         "{text}"
     );
+}
+
+#[test]
+fn failing_lookups_of_a_lost_tag_are_shown_but_not_blamed_on_the_instance() {
+    let command = AgentCommand::dev(program_path());
+    let agent = command.start().unwrap();
+    let http = agent.http;
+    let dns = command.dns();
+    let register = |tag: &str| {
+        let web = json!({ "Name": "web", "Port": 80, "Tags": [tag] }).to_string();
+        eventually(http, "", "PUT", "/v1/agent/service/register", &web);
+    };
+    register("primary");
+    await_why(http, "", "passing: in");
+
+    let look_up = move || drop(resolve(dns, "primary.web.service.consul"));
+    look_up();
+    register("replica");
+    with_steady_client(look_up, || {
+        let text = await_why(http, "", "failing for");
+        assert!(text.contains("DNS lookups with tag primary on "), "{text}");
+        assert!(text.contains("DNS:     in"), "{text}");
+        assert!(!text.contains("real lookups fail"), "{text}");
+    });
+}
+
+#[test]
+fn an_unknown_service_is_traced_to_the_node_that_has_left() {
+    let data = temp_dir();
+    let server = AgentCommand::server(program_path(), &data.path().join("server"));
+    let agent = server.start().unwrap();
+    let http = agent.http;
+    let web = json!({ "Service": "web", "Port": 80 });
+    let node = json!({ "Node": "c1", "Address": "127.0.0.1", "Service": web });
+    eventually(http, "", "PUT", "/v1/catalog/register", &node.to_string());
+
+    with_lookups(server.dns(), || {
+        await_why(http, "", "DNS lookups on ");
+        // The diagnosis remembers only the instances that it has seen.
+        eventually(http, "", "GET", "/v1/status/problems", "");
+        let node = json!({ "Node": "c1" }).to_string();
+        eventually(http, "", "PUT", "/v1/catalog/deregister", &node);
+
+        let expected = "Its last instance was on c1, which has left the cluster. Requests for it \
+                        have failed since 2";
+        let waited = wait_until(expected, || {
+            let address = format!("-http-addr={http}");
+            let mut command = program(&["why", "service", &address, "web"]);
+            let output = command.stderr(Stdio::piped()).output()?;
+            let text = String::from_utf8_lossy(&output.stderr);
+            anyhow::ensure!(text.contains(expected), "{text}");
+            Ok(())
+        });
+        waited.expect("in time");
+    });
+}
+
+#[test]
+fn a_url_without_a_route_points_to_a_mistyped_tag() {
+    let block = format!(
+        r#"load_balancer {{ routes_from_tags = true listen = "127.0.0.1:{}" }}"#,
+        tribune_testkit::free_port()
+    );
+    let command = AgentCommand::dev(program_path()).config(&block);
+    let agent = command.start().unwrap();
+    let web = json!({ "Name": "web", "Port": 80, "Tags": ["url-prefix-/typo"] }).to_string();
+    eventually(agent.http, "", "PUT", "/v1/agent/service/register", &web);
+
+    let expected = r#"service "web" starts with "url-prefix-" instead of "urlprefix-""#;
+    let waited = wait_until(expected, || {
+        let address = format!("-http-addr={}", agent.http);
+        let output = program(&["why", "url", &address, "http://example.org/typo"]).output()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        anyhow::ensure!(text.contains(expected), "{text}");
+        Ok(())
+    });
+    waited.expect("in time");
+}
+
+#[test]
+fn the_token_may_come_from_a_pipe() {
+    let command = AgentCommand::dev(program_path()).config(CLOSED);
+    let agent = command.start().unwrap();
+    register_web(agent.http, "root", 80, "passing");
+    await_why(agent.http, "root", "passing: in");
+
+    let address = format!("-http-addr={}", agent.http);
+    for (subcommand, services, expected) in [
+        ("service", &["web"][..], "passing: in"),
+        ("connection", &["web", "db"], "Broken: "),
+    ] {
+        let mut command = program(&["why", subcommand, &address, "-token-file=/dev/stdin"]);
+        command.args(services).stdin(Stdio::piped());
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(b"root").unwrap();
+        let output = child.wait_with_output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(expected), "{output:?}");
+    }
+}
+
+#[test]
+fn why_connection_does_not_wait_for_a_leader() {
+    let hold_time = Duration::from_secs(60);
+    let hold = format!(r#"performance {{ rpc_hold_timeout = "{hold_time:?}" }}"#);
+    let data = temp_dir();
+    let mut agents: Vec<_> = AgentCommand::cluster(&program_path(), data.path(), 2)
+        .into_iter()
+        .map(|server| server.config(&hold).spawn().unwrap())
+        .collect();
+    let http = agents[0].http;
+    register_web(http, "", 80, "passing");
+    await_why(http, "", "passing: in");
+    drop(agents.pop());
+    await_text(http, "", "/v1/status/leader", r#""""#);
+
+    let start = Instant::now();
+    let address = format!("-http-addr={http}");
+    let mut command = program(&["why", "connection", &address, "web", "db"]);
+    let output = command.output().unwrap();
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(start.elapsed() < hold_time, "{output:?}");
 }
 
 #[test]

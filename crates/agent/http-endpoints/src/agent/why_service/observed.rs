@@ -207,3 +207,25 @@ fn stops_updates(trouble: &Trouble, service: &str, is_unsynced: bool) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_for_a_service_in_another_datacenter_are_left_out() {
+        let json = r#"{"Reports": [{"AgeMs": 0, "IsSilent": false, "Report": {"Activities": [
+            {"Activity": {"Part": "dns", "Service": "web"}},
+            {"Activity": {"Part": "mesh-calls", "Service": "web", "Datacenter": "west"}},
+            {"Activity": {"Part": "dns", "Datacenter": "west"}}]}}]}"#;
+        let mut list = ActivityList::from_json(json.as_bytes()).unwrap();
+        remove_other_datacenters(&mut list);
+
+        let rows = list.reports[0].report.activities.iter();
+        let kept: Vec<_> = rows
+            .map(|row| (&*row.activity.service, &*row.activity.datacenter))
+            .collect();
+        // The link to another datacenter is not a service, and stays.
+        assert_eq!(kept, [("web", ""), ("", "west")]);
+    }
+}
