@@ -138,7 +138,7 @@ fn test(port: Port) -> Result<(), FailedTest> {
 }
 
 /// Returns the address at which a program on this machine reaches a listener.
-fn local_address_of(mut listening: SocketAddr) -> SocketAddr {
+pub fn local_address_of(mut listening: SocketAddr) -> SocketAddr {
     // A listener on `::` serves IPv4 too, which most clients use.
     if listening.ip().is_unspecified() {
         listening.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -4,7 +4,6 @@
 //! Invariant: the probe connects only to addresses that DNS returns, and sends them no data.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,6 +14,7 @@ use tribune_dns::probe::{Target, look_up};
 use tribune_http_api::Api;
 use tribune_ordering::Order as _;
 use tribune_outcomes::probe::{ProbeStep, Stage};
+use tribune_reporting::local_address_of;
 
 /// Limits the connections of one probe. DNS shuffles its answer, so these are a random sample.
 const CONNECTIONS_MAX: usize = 10;
@@ -32,7 +32,7 @@ pub(super) async fn run(api: &Api, service: &str, tag: Option<&str>) -> Vec<Prob
     let mut steps = Vec::new();
     let mut targets = Vec::new();
     for listener in &api.config.network.dns {
-        let server = reachable_address(*listener);
+        let server = local_address_of(*listener);
         let lookup = format!("{name} at {server} on {node}");
         match look_up(server, &name).await {
             Ok(found) => targets = found,
@@ -60,17 +60,6 @@ fn dns_name(api: &Api, service: &str, tag: Option<&str>) -> String {
     }
     labels.push(api.config.dns.domain.trim_matches('.'));
     labels.join(".")
-}
-
-/// Replaces the address of a listener on all interfaces with the loopback address.
-fn reachable_address(mut listener: SocketAddr) -> SocketAddr {
-    if listener.ip().is_unspecified() {
-        listener.set_ip(match listener {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    listener
 }
 
 fn describe_answer(instances: usize) -> String {
