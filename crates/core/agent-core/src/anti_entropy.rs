@@ -97,6 +97,8 @@ pub(crate) struct AntiEntropy {
     /// The items whose write to the catalog has failed. A failed write may still be applied later,
     /// so they are written again even if the catalog looks correct.
     uncertain: SortedSet<Item>,
+    /// When this process first compared its registrations with the catalog.
+    first_compared_at: Option<Duration>,
 }
 
 /// Another live agent uses this node's name.
@@ -147,6 +149,8 @@ const NAME_TAKEN_GRACE: Duration = Duration::from_secs(20);
 /// How long an unanswered read of the catalog can hold up the next full sync. A full sync that
 /// becomes due after this time abandons the read and starts a new one.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long after its first comparison with the catalog a client agent compares again.
+const SECOND_COMPARISON_DELAY: Duration = Duration::from_secs(5);
 
 impl AntiEntropy {
     /// Puts an item in the queue. An item that is already there keeps its position.
@@ -536,6 +540,19 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     queue_missing_services_first(state, snapshot);
     if node.is_none() {
         queue_node_first(state);
+    }
+    schedule_second_comparison(state);
+}
+
+/// Makes a client agent compare its registrations once more, shortly after the first time.
+///
+/// The leader removes the node of an agent that has left. After a quick restart, that can happen
+/// just after the new process has found its services in the catalog.
+fn schedule_second_comparison(state: &mut State) {
+    let first_at = *state.sync.first_compared_at.get_or_insert(state.now);
+    let wait = (first_at + SECOND_COMPARISON_DELAY).saturating_sub(state.now);
+    if !state.settings.server && !wait.is_zero() {
+        catalog_tokens::full_sync_within(state, wait);
     }
 }
 

@@ -325,7 +325,7 @@ fn is_registered(state: &State, item: &Item) -> bool {
 
 /// Makes sure that a full anti-entropy sync with the catalog starts within `wait`. Returns false if
 /// one was already due by then.
-fn full_sync_within(state: &mut State, wait: Duration) -> bool {
+pub(crate) fn full_sync_within(state: &mut State, wait: Duration) -> bool {
     let due = state.now + wait;
     let is_earlier = state
         .schedule

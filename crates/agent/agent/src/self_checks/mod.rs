@@ -4,9 +4,6 @@
 mod clock;
 mod disk;
 mod joining;
-mod own_node;
-
-use std::sync::Arc;
 
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::Api;
@@ -14,7 +11,7 @@ use tribune_http_api::Api;
 pub use self::disk::keep_testing_data_dir;
 
 /// Returns the jobs that this agent's role and configuration call for.
-pub fn jobs(api: &Arc<Api>) -> Vec<Task> {
+pub fn jobs(api: &Api) -> Vec<Task> {
     let config = &api.config;
     let outcomes = || api.monitoring.outcomes.clone();
     let mut jobs = Vec::new();
@@ -25,11 +22,6 @@ pub fn jobs(api: &Arc<Api>) -> Vec<Task> {
             outcomes(),
             api.monitoring.clock_comparison_request.clone(),
         )));
-    }
-    if let Some(local) = api.local.clone()
-        && !config.role.server
-    {
-        jobs.push(boxed(own_node::keep_following(api.clone(), local)));
     }
     if !config.join.agents.is_empty() {
         jobs.push(boxed(joining::report(

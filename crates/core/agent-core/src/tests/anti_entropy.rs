@@ -562,3 +562,34 @@ fn a_removed_node_gets_its_services_back_before_their_checks() {
     let (services, checks) = ids(&world);
     assert_eq!((services.len(), checks.len()), (names.len(), names.len()));
 }
+
+#[test]
+fn a_client_agent_repairs_a_removal_early_only_just_after_its_start() {
+    let client = Settings {
+        server: false,
+        ..settings(7)
+    };
+    let mut world = World::with(client, Vec::new());
+    let remove_node = |world: &mut World| {
+        world.external_write(CatalogCommand::Deregister(Deregister {
+            node: "node1".into(),
+            ..Deregister::default()
+        }));
+    };
+    let services = |world: &World| ids(world).0.len();
+    world.register(r#"{"Name":"web"}"#).unwrap();
+    world.run_for(1.0);
+
+    // The leader acts late on the leave of the previous process.
+    remove_node(&mut world);
+    assert_eq!(services(&world), 0);
+    world.run_for(4.5);
+    assert_eq!(services(&world), 1);
+
+    // Any later removal lasts until the next regular sync.
+    remove_node(&mut world);
+    world.run_for(55.0);
+    assert_eq!(services(&world), 0);
+    world.run_for(70.0);
+    assert_eq!(services(&world), 1);
+}
