@@ -5,7 +5,7 @@
 //! name to look up.
 
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -119,7 +119,16 @@ impl FailedTest {
 
 fn test(port: Port) -> Result<(), FailedTest> {
     let (Port::Tcp(listening) | Port::Dns(listening)) = port;
-    let address = local_address_of(listening);
+    let result = test_at(port, local_address_of(listening));
+    let is_refused = |failed: &FailedTest| failed.error.kind() == ErrorKind::ConnectionRefused;
+    // A listener on `::` may serve only IPv6, so a refusal over IPv4 proves nothing.
+    if listening.ip() == Ipv6Addr::UNSPECIFIED && result.as_ref().is_err_and(is_refused) {
+        return test_at(port, (Ipv6Addr::LOCALHOST, listening.port()).into());
+    }
+    result
+}
+
+fn test_at(port: Port, address: SocketAddr) -> Result<(), FailedTest> {
     let failed_over = |protocol| {
         move |error| FailedTest {
             protocol,
@@ -185,6 +194,13 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         assert!(test(Port::Tcp((Ipv4Addr::UNSPECIFIED, port).into())).is_ok());
+    }
+
+    #[test]
+    fn a_wildcard_port_that_serves_only_ipv6_passes() {
+        let wildcard = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
+        let listener = tribune_os::net::sockets::listen_in_one_family(wildcard).unwrap();
+        assert!(test(Port::Tcp(listener.local_addr().unwrap())).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
