@@ -24,7 +24,7 @@ use tribune_reporting::{
     Activity, Cause, Failure, Outcomes, Part, TokenUse, Tracker, TrackerTable,
 };
 use tribune_state::acl::{Access, Denial, Resource, Rule};
-use tribune_state::{Caller, NodeName, Permissions, ServiceName};
+use tribune_state::{Caller, Permissions, ServiceName};
 
 use crate::question::Lookup;
 use crate::request::Request;
@@ -83,6 +83,13 @@ impl Selection {
         spelling.map_or(&self.service, ServiceName::as_str)
     }
 
+    fn without_tag(&self) -> Selection {
+        Selection {
+            tag: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns `None` for a whole service in the agent's own datacenter.
     fn variant(&self, datacenter: Option<&str>) -> Option<Variant> {
         (self.tag.is_some() || datacenter.is_some()).then(|| Variant {
@@ -115,7 +122,7 @@ pub struct EmptyAnswer {
 
 enum Sought {
     Instances(Selection),
-    Node(NodeName),
+    Node,
 }
 
 impl LookupOutcomes {
@@ -168,7 +175,7 @@ impl LookupOutcomes {
                 return datacenter.is_none().then_some(tracker);
             }
             (Some(selection), _) => Sought::Instances(selection),
-            (None, Lookup::Node(node)) if code == Code::NxDomain => Sought::Node(node.clone()),
+            (None, Lookup::Node(_)) if code == Code::NxDomain => Sought::Node,
             (None, _) => {
                 self.other_names.succeeded();
                 return None;
@@ -201,6 +208,9 @@ impl LookupOutcomes {
                 &format_args!("cannot look up {name}: {error}"),
             );
         };
+        if let Some(tracker) = self.tracker_of_known_tag(lookup) {
+            return count(&tracker);
+        }
         match lookup {
             Lookup::Service { service, .. } | Lookup::Ingress(service) => {
                 let service = service.as_str();
@@ -217,6 +227,31 @@ impl LookupOutcomes {
             // Such a name has no records even when everything works.
             Lookup::Unknown => {}
         }
+    }
+
+    /// Returns the tracker that counts the answers to `lookup`, if that names a tag which has had
+    /// instances. Failures must count there too, or their share would always be 100 %.
+    fn tracker_of_known_tag(&self, lookup: &Lookup) -> Option<Tracker> {
+        let Lookup::Service { service, tag, .. } = lookup else {
+            return None;
+        };
+        let variant = Variant {
+            service: service.to_string(),
+            tag: Some(tag.clone()?),
+            datacenter: None,
+        };
+        self.variants.with_existing(&variant, Tracker::clone)
+    }
+
+    /// Returns the name of the service as earlier answers have spelled it. An empty answer has no
+    /// instance that would show the spelling.
+    fn known_spelling(&self, selection: &Selection, datacenter: Option<&str>) -> Option<String> {
+        let name_of = |tracker: &Tracker| tracker.activity().service.clone();
+        let spelling_of = |selection: &Selection| match selection.variant(datacenter) {
+            None => self.services.with_existing(&selection.service, name_of),
+            Some(variant) => self.variants.with_existing(&variant, name_of),
+        };
+        spelling_of(selection).or_else(|| spelling_of(&selection.without_tag()))
     }
 
     /// Returns the tracker of the selected service, unless too many services are tracked.
@@ -284,14 +319,16 @@ impl LookupOutcomes {
     fn count_empty_answer(&self, answer: &EmptyAnswer, permissions: Option<&Permissions>) {
         let selection = match &answer.sought {
             Sought::Instances(selection) => selection,
-            Sought::Node(node) => return self.count_missing_node(node, permissions),
+            Sought::Node => return self.count_missing_node(permissions),
         };
-        let Some((cause, reason)) = why_empty(selection, permissions) else {
+        let datacenter = answer.datacenter.as_deref();
+        let spelling = self.known_spelling(selection, datacenter);
+        let service = spelling.as_deref().unwrap_or(selection.registered_name());
+        let Some((cause, reason)) = why_empty(selection, service, permissions) else {
             return;
         };
         let EmptyAnswer { request, name, .. } = answer;
         debug!(%request, %name, reason, "a DNS lookup found no instance");
-        let datacenter = answer.datacenter.as_deref();
         let tracker = match selection.variant(datacenter) {
             _ if selection.instances == Instances::Unhealthy => {
                 self.tracker_of(selection, datacenter)
@@ -300,28 +337,23 @@ impl LookupOutcomes {
                 self.variants.with_existing(&variant, Tracker::clone)
             }
             // The tag may be invented, so count the failure for the whole service.
-            _ => {
-                let whole = Selection {
-                    tag: None,
-                    ..selection.clone()
-                };
-                self.tracker_of(&whole, datacenter)
-            }
+            _ => self.tracker_of(&selection.without_tag(), datacenter),
         };
         if let Some(tracker) = tracker {
             tracker.failed(cause, &format_args!("{name} has no records: {reason}"));
         }
     }
 
-    /// Counts the lookup of a node as a failure if the token would hide that node.
-    fn count_missing_node(&self, node: &NodeName, permissions: Option<&Permissions>) {
-        let need = Resource::Node.read(node.as_str());
-        let is_hidden = permissions.is_some_and(|token| !token.allows(need));
+    /// Counts the lookup of a node as a failure if the token hides all nodes. If it hides only
+    /// some, the agent cannot tell a hidden node from one that does not exist.
+    fn count_missing_node(&self, permissions: Option<&Permissions>) {
+        let is_hidden =
+            permissions.is_some_and(|token| !token.allows_any(Resource::Node, Access::Read));
         self.other_names.record(is_hidden.then(|| {
             let cause = Cause::PermissionDenied {
                 token: TokenUse::Dns,
             };
-            let error = "a node has no records: the agent's DNS token may not read it";
+            let error = "a node has no records: the agent's DNS token may not read any node";
             Failure::new(cause, &error)
         }));
     }
@@ -417,9 +449,10 @@ pub enum FetchError {
 }
 
 /// Returns the cause of an empty answer and a description of it, or `None` if it is no failure.
-/// `permissions` are those of the DNS token, if they are known.
+/// `service` is the registered name, and `permissions` are those of the DNS token, if known.
 fn why_empty(
     selection: &Selection,
+    service: &str,
     permissions: Option<&Permissions>,
 ) -> Option<(Cause, &'static str)> {
     let denied = Cause::PermissionDenied {
@@ -437,7 +470,7 @@ fn why_empty(
             "the prepared query finds no healthy instance",
         )),
         Instances::Absent | Instances::NoneSelected => {
-            let lack = permissions.and_then(|token| missing_permission(token, &selection.service));
+            let lack = permissions.and_then(|token| missing_permission(token, service));
             if let Some(reason) = lack {
                 return Some((denied, reason));
             }

@@ -6,7 +6,7 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_metrics::Registry;
 use tribune_state::Store;
-use tribune_state::acl::{MissingPermission, Resolver, TokenRules};
+use tribune_state::acl::{MissingPermission, NamedRules, Need, Resolver, TokenRules};
 use tribune_state::catalog::{CheckRow, ServiceRow};
 
 use super::*;
@@ -290,6 +290,16 @@ fn no_permissions() -> Permissions {
     Resolver::default().compile(&"token".into(), TokenRules::none(allows_by_default))
 }
 
+fn permissions_for(needs: &[Need<'_>]) -> Permissions {
+    let allows_by_default = false;
+    let mut rules = TokenRules::none(allows_by_default);
+    rules.policies.push(NamedRules {
+        name: "dns".into(),
+        rules: needs.iter().map(|need| need.rule()).collect(),
+    });
+    Resolver::default().compile(&"token".into(), rules)
+}
+
 /// Counts empty answers from `datacenter`, and returns each failing activity with its cause.
 fn failures_after(
     datacenter: Option<&str>,
@@ -339,8 +349,10 @@ fn an_empty_answer_from_another_datacenter_fails_unless_the_name_may_be_invented
 }
 
 #[test]
-fn a_missing_node_is_a_failure_only_if_the_token_would_hide_it() {
-    let node = || Sought::Node("node1".into());
+fn a_missing_node_is_a_failure_only_if_the_token_hides_all_nodes() {
+    let node = || Sought::Node;
+    let one_node = permissions_for(&[Resource::Node.read("web-1")]);
+    assert_eq!(failures_after(None, vec![(node(), one_node)]), []);
     assert_eq!(failures_after(None, vec![(node(), Permissions::All)]), []);
     let token = TokenUse::Dns;
     assert_eq!(
@@ -378,4 +390,57 @@ fn a_tag_without_instances_fails_only_if_it_has_had_some() {
         (&*row.activity.name, row.minute.failures),
         ("tag primary", 1)
     );
+}
+
+#[test]
+fn the_failures_of_a_tag_count_together_with_its_successes() {
+    let outcomes = Outcomes::default();
+    let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+    let primary = Selection {
+        tag: Some("primary".to_owned()),
+        ..selection_of("db", Instances::Usable)
+    };
+    lookups.tracker_of(&primary, None).unwrap().succeeded();
+    let (bytes, _) = request("Primary.DB.service.consul. A");
+    let Ok(question) = crate::request::parse(&bytes) else {
+        panic!("the question is not valid");
+    };
+    let local = local_name(&question.name, &config("")).unwrap();
+    lookups.count_failure(&question, &local.lookup, &Failure::default());
+    outcomes.sample();
+
+    let [row] = &*outcomes.activities() else {
+        panic!("expected one activity");
+    };
+    assert_eq!((row.minute.failures, row.minute.attempts), (1, 2));
+}
+
+#[test]
+fn the_permission_is_checked_against_the_registered_spelling() {
+    let outcomes = Outcomes::default();
+    let (lookups, _) = LookupOutcomes::new(&outcomes, Arc::new(cluster()));
+    let found = Selection {
+        spelling: Some("Web".into()),
+        ..selection_of("web", Instances::Usable)
+    };
+    lookups.tracker_of(&found, None).unwrap().succeeded();
+    let invented = Selection {
+        tag: Some("typo".to_owned()),
+        ..selection_of("web", Instances::NoneSelected)
+    };
+    let answer = EmptyAnswer {
+        request: String::new(),
+        name: String::new(),
+        sought: Sought::Instances(invented),
+        datacenter: None,
+        caller: Caller::Anonymous,
+    };
+    let token = permissions_for(&[Resource::Service.read("Web"), Resource::Node.read("node1")]);
+    lookups.count_empty_answer(&answer, Some(&token));
+    outcomes.sample();
+
+    let [row] = &*outcomes.activities() else {
+        panic!("expected one activity");
+    };
+    assert_eq!(row.minute.failures, 0);
 }
