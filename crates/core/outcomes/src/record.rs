@@ -93,9 +93,10 @@ impl Record {
         let is_problem = if self.activity.part.is_job() {
             age >= STREAK_TIME_MIN
         } else {
-            streak.steady_time() >= STREAK_TIME_MIN
-                && (is_frequent(recent) || is_frequent(self.latest_attempts(streak)))
-                && !streak.seems_repaired()
+            let has_little_traffic = recent.attempts < RELIABLE_ATTEMPTS_MIN;
+            let fails_often = is_frequent(recent)
+                || (has_little_traffic && is_frequent(self.latest_attempts(streak)));
+            streak.steady_time() >= STREAK_TIME_MIN && fails_often && !streak.seems_repaired()
         };
         is_problem.then(|| Failing {
             age_ms: whole_ms(age),
@@ -169,8 +170,8 @@ mod tests {
     use crate::activity::Part;
 
     /// Each character of `seconds` is one sample: `x` for failures only, `o` for successes only,
-    /// `5` for half of each, `1` for one failure in a hundred, and `.` for no attempt. The result
-    /// has `F` for each second in which the activity is failing.
+    /// `5` for half of each, `2` for one failure in five, `1` for one in a hundred, and `.` for no
+    /// attempt. The result has `F` for each second in which the activity is failing.
     fn verdicts(part: Part, seconds: &str) -> String {
         let mut record = Record::new(Activity::of(part));
         let mut verdicts = String::new();
@@ -179,6 +180,7 @@ mod tests {
                 'x' => (100, 100),
                 'o' => (100, 0),
                 '5' => (100, 50),
+                '2' => (100, 20),
                 '1' => (100, 1),
                 _ => (0, 0),
             };
@@ -252,6 +254,12 @@ mod tests {
     fn rare_failures_are_no_problem_and_do_not_hide_an_outage() {
         let verdicts = verdicts(Part::Route, &format!("{}xx", "1".repeat(100)));
         assert_eq!(verdicts, format!("{}FF", "-".repeat(100)));
+    }
+
+    #[test]
+    fn one_bad_second_among_rare_failures_is_no_problem() {
+        let rare = "1".repeat(20);
+        assert!(!verdicts(Part::Route, &format!("{rare}2{rare}")).contains('F'));
     }
 
     #[test]
