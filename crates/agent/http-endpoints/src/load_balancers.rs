@@ -43,7 +43,7 @@ pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let balancers = &api.monitoring.separate_balancers;
     let permissions = match permissions_to_report(&api, &call.caller).await? {
         Ok(permissions) => Some(permissions),
-        // A process that was reporting when its token was deleted may go on, in order to say so.
+        // A process that was reporting when its token was deleted may say so for a while.
         Err(refusal) if refusal.is_token_gone() && balancers.has_reported(&call.caller) => None,
         Err(refusal) => return Ok(refusal.into_reply()),
     };
@@ -58,14 +58,14 @@ pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .as_ref()
             .is_some_and(|permissions| permissions.allows(Resource::Agent.read(node))),
     };
-    if permissions.is_none() {
-        if !balancers.is_reporting(&sender) {
-            return Err(Denial::UnknownToken.into());
-        }
+    if permissions.is_some() {
+        balancers.note_report(&sender)?;
+    } else if balancers.note_report_without_token(&sender) {
         report = separate_balancer::without_token(report);
+    } else {
+        return Err(Denial::UnknownToken.into());
     }
 
-    balancers.note_report(&sender)?;
     let delivery = timeout(LEADER_WAIT_MAX, outcome_reports::send(&api, report)).await;
     let receipt = Receipt {
         delivery: delivery.unwrap_or(Delivery::Failed),

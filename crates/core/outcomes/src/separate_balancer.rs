@@ -28,6 +28,11 @@ pub fn without_token(mut report: Report) -> Report {
         matches!(row.activity.part, Part::Route | Part::BalancerUpdates)
             && matches!(cause, Some(Cause::TokenNotFound { .. }))
     });
+    for row in &mut report.activities {
+        if let Some(last) = &mut row.last_failure {
+            TOKEN_IS_GONE.clone_into(&mut last.failure.error);
+        }
+    }
     for state in &mut report.balancers {
         *state = BalancerState {
             address: std::mem::take(&mut state.address),
@@ -104,5 +109,7 @@ mod tests {
         ]));
         assert_eq!(parts(&report), [Part::BalancerUpdates]);
         assert_eq!(report.balancers[0].failures, [TOKEN_IS_GONE]);
+        let last = report.activities[0].last_failure.as_ref().unwrap();
+        assert_eq!(last.failure.error, TOKEN_IS_GONE);
     }
 }

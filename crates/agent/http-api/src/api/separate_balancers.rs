@@ -21,6 +21,9 @@ use crate::HttpError;
 const PROCESSES_MAX: usize = 64;
 /// A process is forgotten once it has missed three reports.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
+/// How long a process may go on reporting after its token was deleted. Afterwards, the agent
+/// reports that it refuses the process.
+const WITHOUT_TOKEN_TIME_MAX: Duration = Duration::from_secs(600);
 /// How long an inquiry waits. A process reports every three or four seconds.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(6);
 /// The most inquiries that may wait for one process.
@@ -54,6 +57,8 @@ impl Sender {
 struct Process {
     sender: Sender,
     reported_at: Instant,
+    /// Only a report with a valid token moves this time.
+    trusted_until: Instant,
     inquiries: Vec<Waiting>,
 }
 
@@ -65,7 +70,7 @@ struct Waiting {
 }
 
 impl SeparateBalancers {
-    /// Records that a process has sent a report.
+    /// Records that a process has sent a report with a valid token.
     ///
     /// # Errors
     /// 429 if too many other processes report through this agent.
@@ -74,6 +79,7 @@ impl SeparateBalancers {
         if let Some(known) = processes.iter_mut().find(|known| known.sender.is(sender)) {
             known.sender = sender.clone();
             known.reported_at = Instant::now();
+            known.trusted_until = Instant::now() + WITHOUT_TOKEN_TIME_MAX;
             return Ok(());
         }
         if processes.len() >= PROCESSES_MAX {
@@ -83,6 +89,7 @@ impl SeparateBalancers {
         processes.push(Process {
             sender: sender.clone(),
             reported_at: Instant::now(),
+            trusted_until: Instant::now() + WITHOUT_TOKEN_TIME_MAX,
             inquiries: Vec::new(),
         });
         Ok(())
@@ -94,9 +101,17 @@ impl SeparateBalancers {
         processes.iter().any(|known| known.sender.caller == *caller)
     }
 
-    /// True if this process has recently reported with the same token.
-    pub fn is_reporting(&self, sender: &Sender) -> bool {
-        self.processes().iter().any(|known| known.sender.is(sender))
+    /// Records a report whose token no longer exists. Returns false if the process may not report,
+    /// because it has not been reporting with that token, or has been without it for too long.
+    #[must_use]
+    pub fn note_report_without_token(&self, sender: &Sender) -> bool {
+        let mut processes = self.processes();
+        let Some(known) = processes.iter_mut().find(|known| known.sender.is(sender)) else {
+            return false;
+        };
+        known.sender = sender.clone();
+        known.reported_at = Instant::now();
+        true
     }
 
     /// Returns the inquiries that the process has not received yet.
@@ -140,7 +155,7 @@ impl SeparateBalancers {
         processes.retain_mut(|process| {
             let inquiries = &mut process.inquiries;
             inquiries.retain(|waiting| !waiting.answer.is_closed());
-            process.reported_at.elapsed() < SILENCE_MAX
+            process.reported_at.elapsed() < SILENCE_MAX && Instant::now() < process.trusted_until
         });
         processes
     }
@@ -251,6 +266,21 @@ mod tests {
         let url = Inquiry::Url(Question::default());
         let answers = balancers.ask(&url, &site).await;
         assert!(answers[0].errors[0].error.contains("agent:read"));
+    }
+
+    #[tokio::test]
+    async fn reports_without_a_token_do_not_prolong_the_trust_in_a_process() {
+        let balancers = SeparateBalancers::default();
+        let own = sender("edge");
+        assert!(!balancers.note_report_without_token(&own));
+        balancers.note_report(&own).unwrap();
+        let trusted_until = balancers.processes()[0].trusted_until;
+        assert!(balancers.note_report_without_token(&own));
+        assert_eq!(balancers.processes()[0].trusted_until, trusted_until);
+
+        balancers.processes()[0].trusted_until = Instant::now();
+        assert!(!balancers.note_report_without_token(&own));
+        assert!(!balancers.has_reported(&own.caller));
     }
 
     #[tokio::test]
