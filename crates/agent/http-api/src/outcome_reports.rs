@@ -61,6 +61,7 @@ pub async fn send(api: &Api, report: Report) -> Delivery {
         order: next_order(&reporter),
         reporter,
         is_all_clear: !report.promises_another(),
+        has_notes: false,
         json: report.into_json().into(),
     };
     let signal = Signal::ReportOutcomes(Box::new(message));

@@ -47,7 +47,7 @@ struct HeldReport {
     arrived_at: Duration,
     json: Bytes,
     is_all_clear: bool,
-    /// True if the report has a failure, or says that one has ended.
+    /// True if the report has a failure, says that one has ended, or has a server's notes.
     is_news: bool,
 }
 
@@ -77,7 +77,7 @@ impl OutcomeReports {
             ends_failure = last.is_news;
         }
         // The servers remember a failure, so they must learn of its end.
-        let is_news = ends_failure || !report.is_all_clear;
+        let is_news = ends_failure || !report.is_all_clear || report.has_notes;
         let held_bytes = self.held_bytes + size_of_report(&report.reporter, &report.json);
         if !is_news && held_bytes > HELD_BYTES_FOR_ALL_CLEAR_MAX {
             return SignalOutcome::Done;
@@ -161,6 +161,7 @@ mod tests {
             order: ReportOrder::default(),
             json: vec![b' '; 1000].into(),
             is_all_clear,
+            has_notes: false,
         }
     }
 
@@ -233,6 +234,21 @@ mod tests {
             held.keep(now, &report(0, true));
             assert_eq!(held.list(now).reports.len(), 500);
         }
+    }
+
+    #[test]
+    fn the_notes_of_a_server_are_held_during_a_large_outage() {
+        let now = Duration::ZERO;
+        let mut held = OutcomeReports::new(now);
+        for number in 0..500 {
+            held.keep(now, &report(number, false));
+        }
+        let notes = OutcomeReport {
+            has_notes: true,
+            ..report(500, true)
+        };
+        held.keep(now, &notes);
+        assert_eq!(held.list(now).reports.len(), 501);
     }
 
     #[test]

@@ -14,6 +14,8 @@ pub struct OutcomeReport {
     pub json: Bytes,
     /// True if the report only says that there is nothing more to report.
     pub is_all_clear: bool,
+    /// True if the report carries a server's notes for the other servers.
+    pub has_notes: bool,
 }
 
 impl OutcomeReport {

@@ -185,6 +185,7 @@ async fn send_first_report(agent: &ClientAgent, node: String) -> Result<()> {
         reporter: reporter.key(),
         order: tribune_cluster::ReportOrder::default(),
         is_all_clear: true,
+        has_notes: false,
         json: tribune_outcomes::Report::new(reporter, Vec::new(), Vec::new())
             .into_json()
             .into(),

@@ -48,9 +48,9 @@ const OUTDATED_ROUND_FACTOR: u32 = 20;
 /// How often the server diagnoses the cluster when nobody asks it to. These background runs track
 /// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// While something is wrong, rounds follow each other closely, so that a server that loses the
-/// leader does not show problems that have long ended. To limit their CPU time, the interval is at
-/// least this many times as long as the work of one round.
+/// While a problem is not muted, rounds follow each other closely, so that a server that loses the
+/// leader does not show problems that have long ended. To limit their cost, the interval is at
+/// least this many times as long as one round, including its requests to the leader.
 const TROUBLE_INTERVAL_FACTOR: u32 = 50;
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
@@ -153,7 +153,6 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut board = memory.board.clone();
     let work = move || {
         let server = own_handle;
-        let work_began = Instant::now();
         let (outcomes, held_notes) = reports::update(&server, &mut board, held_reports);
         let facts = gather::facts(&server, leader_facts, outcomes, &mut checks);
         let repairs = observe(Arc::make_mut(&mut history), &facts);
@@ -165,10 +164,11 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
                 (Topic::ForNewServers, for_new_servers),
             ]
         });
+        let took = began.elapsed();
         let round = Round {
             made_at: Instant::now(),
-            took: began.elapsed(),
-            next_round_in: interval_after(&diagnosis, work_began.elapsed()),
+            took,
+            next_round_in: interval_after(&diagnosis, took),
             has_problems: diagnosis.total > 0,
             basis,
             facts,
@@ -238,11 +238,11 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
 }
 
 /// Returns the time until the next round that nobody has asked for.
-fn interval_after(diagnosis: &Diagnosis, work_time: Duration) -> Duration {
-    if diagnosis.total == 0 {
+fn interval_after(diagnosis: &Diagnosis, round_time: Duration) -> Duration {
+    if diagnosis.total == diagnosis.muted {
         return IDLE_INTERVAL;
     }
-    (work_time * TROUBLE_INTERVAL_FACTOR).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
+    (round_time * TROUBLE_INTERVAL_FACTOR).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
 }
 
 /// Returns the series of the gauge `problems`: the number of problems of each kind and severity.
@@ -303,4 +303,19 @@ fn current_basis(server: &Server) -> Basis {
 
 fn diagnosis_state(server: &Server) -> &DiagnosisState {
     &server.profile.calls.diagnosis
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_follow_closely_only_if_they_are_quick_and_a_problem_is_not_muted() {
+        let mut diagnosis = tribune_diagnosis::without_servers("east", "refused", None);
+        let quick = Duration::from_millis(1);
+        assert_eq!(interval_after(&diagnosis, quick), ROUND_AGE_MAX);
+        assert_eq!(interval_after(&diagnosis, ROUND_AGE_MAX), IDLE_INTERVAL);
+        diagnosis.muted = diagnosis.total;
+        assert_eq!(interval_after(&diagnosis, quick), IDLE_INTERVAL);
+    }
 }

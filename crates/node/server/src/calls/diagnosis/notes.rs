@@ -67,6 +67,7 @@ pub(super) async fn share(server: &Server, topic: Topic, notes: ServerNotes) {
         reporter: report.reporter.key(),
         order: ReportOrder::default(),
         is_all_clear: true,
+        has_notes: true,
         json: report.into_json().into(),
     };
     // If this fails, the next round finds the notes missing, and shares them again.
