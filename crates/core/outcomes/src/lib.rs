@@ -8,6 +8,16 @@
 //!
 //! Invariant: reports contain ages, never dates, so a wrong clock cannot hide or invent a failure.
 
+// The vocabulary, from what happened to what an operator reads:
+//
+// - A *failure* is one attempt that did not succeed. It has a cause and a raw error.
+// - A *cause* is what the failing part has observed, as a typed value. It may be unknown.
+// - A *failing activity* has had failures for long enough, and often enough, to matter.
+// - A *report* is the message in which one process sends its activities to the leader.
+// - A *finding* is what one rule of the diagnosis makes of reports or other facts.
+// - A *problem* is a finding together with all findings that it explains. Operators see only these.
+// - A *reason* says why a problem exists: an observed cause, or what the diagnosis has inferred.
+
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
