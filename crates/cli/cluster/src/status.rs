@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use tribune_api::visible;
-use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
+use tribune_cli_base::output::{FORMAT_FLAG, json, shell_word, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Page, Parsed, Run, decode, hints};
 use tribune_client::raw;
+use tribune_diagnosis::describe_requests;
 use tribune_diagnosis::report::{
     Area, Diagnosis, FailedRequests, Mute, Omitted, Problem, Severity, Unchecked, UncheckedReason,
     Verdict,
 };
-use tribune_diagnosis::{describe_requests, quote};
 
 pub const COMMAND: Command = Command {
     name: "status",
@@ -241,7 +241,7 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ("Next:", problem.next_step.clone()),
         ("Run:", problem.command.clone()),
         // The ID is quoted, so that it can be pasted after `status mute`.
-        ("ID:", quote(&problem.id)),
+        ("ID:", shell_word(&problem.id)),
     ];
     let severity = label(problem.severity, problem.mute.is_some());
     let mut lines = vec![format!("[{severity}] {}", problem.summary)];

@@ -42,7 +42,7 @@ use self::report::{
 pub use self::rules::{
     DECIDING_SERVERS_MIN, RULES, Rule, failed_rollouts, next_clock_offset_s, notable_checks,
 };
-pub use self::wording::{command, describe_cause, describe_requests, quote};
+pub use self::wording::{command, describe_cause, describe_requests};
 
 /// The most problems of one kind, and of all kinds. The others are only counted.
 pub const PROBLEMS_OF_KIND_MAX: usize = 100;

@@ -5,7 +5,7 @@ use tribune_api::time::GoTime;
 use crate::access::Viewer;
 use crate::facts::{Facts, MuteRule};
 use crate::finding::Finding;
-use crate::report::{Mute, Severity};
+use crate::report::{Mute, ProblemKind, Reason, Severity};
 
 /// The operators' requests to mute problems, at one moment.
 #[derive(Clone, Copy, Default)]
@@ -27,7 +27,7 @@ impl<'a> Mutes<'a> {
     }
 
     /// Returns the mute of the problem itself, or else that of the same problem on many nodes, or
-    /// else that of its whole kind.
+    /// else that of its whole kind, or else that of the maintenance that explains it.
     pub fn rule_for(self, problem: &Finding) -> Option<&'a MuteRule> {
         if self.is_empty() {
             return None;
@@ -35,6 +35,7 @@ impl<'a> Mutes<'a> {
         self.rule_with_id(&problem.id(), problem)
             .or_else(|| self.rule_with_id(&problem.widespread_id()?, problem))
             .or_else(|| self.rule_with_id(problem.kind.name(), problem))
+            .or_else(|| self.rule_with_id(&maintenance_id(problem)?, problem))
     }
 
     /// True if the problem is muted by its own id.
@@ -51,6 +52,15 @@ impl<'a> Mutes<'a> {
                 && !(rule.is_for_warnings_only && is_critical)
         })
     }
+}
+
+/// Returns the id of a node's maintenance, if the problem exists because that node has left. A
+/// reboot is part of the maintenance, but takes the node and its services out of the catalog.
+fn maintenance_id(problem: &Finding) -> Option<String> {
+    let Reason::NodeLeft { node } = &problem.reason else {
+        return None;
+    };
+    Some(Finding::of_node(ProblemKind::NodeMaintenance, node).id())
 }
 
 /// Everybody sees that a problem is muted, but only an operator may read who did that, and why.

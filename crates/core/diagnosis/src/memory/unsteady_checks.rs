@@ -1,29 +1,23 @@
-//! Distinguishes a flapping check from a few restarts of its application.
+//! Distinguishes a flapping check from a few restarts or outages of its application.
 //!
 //! Two restarts change a check four times, which is all that the catalog remembers. So a check
-//! whose failures were all as brief as a restart must go on changing before it counts as flapping.
+//! must go on changing before it counts as flapping. A long failure is a problem while it lasts.
 
 use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::catalog::CheckRow;
 use tribune_state::ids::CheckId;
 
-use super::age_ms;
 use crate::facts::Facts;
-use crate::rules::{is_flapping, is_lasting_failure};
+use crate::rules::is_flapping;
 
 /// How many more changes a server must see after the first four. It may miss some.
 const FURTHER_CHANGES_MIN: u32 = 8;
-/// How long a lasting failure is remembered. That is the period over which changes are counted.
-const FAILURE_AGE_MS_MAX: u64 = 600_000;
 
 type CheckKey = (NodeName, CheckId);
 
-/// Both maps contain only checks that are in the catalog.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnsteadyChecks {
-    /// When each check was last seen failing for longer than a restart would explain.
-    failed_at_ms: SortedMap<CheckKey, u64>,
     flapping: SortedMap<CheckKey, FurtherChanges>,
 }
 
@@ -36,15 +30,8 @@ struct FurtherChanges {
 impl UnsteadyChecks {
     pub fn observe(&mut self, facts: &Facts) {
         let now_ms = facts.now_ms;
-        let catalog = facts.view.catalog();
-        self.failed_at_ms.retain(|(node, id), at_ms| {
-            age_ms(*at_ms, now_ms) < FAILURE_AGE_MS_MAX && catalog.check(node, id).is_some()
-        });
         let mut flapping = SortedMap::new();
         for check in facts.checks.iter() {
-            if is_lasting_failure(check, now_ms) {
-                self.failed_at_ms.insert(key_of(check), now_ms);
-            }
             if is_flapping(check, now_ms) {
                 flapping.insert(key_of(check), self.further_changes(check));
             }
@@ -67,7 +54,7 @@ impl UnsteadyChecks {
     pub fn may_be_restarts(&self, check: &CheckRow) -> bool {
         let key = key_of(check);
         let further_changes = self.flapping.get(&key).map_or(0, |changes| changes.count);
-        further_changes < FURTHER_CHANGES_MIN && !self.failed_at_ms.contains_key(&key)
+        further_changes < FURTHER_CHANGES_MIN
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a rule is independent of all others. It cannot see or change their findings, so the
 //! order of [`RULES`] does not matter. To add a rule, write such a function and list it there.
+//!
+//! Rules may divide the facts between them. `outcomes::agents` takes the failing activities that
+//! `outcomes::requests`, `clocks` and `mesh::proxies` do not claim.
 
 mod catalog;
 mod clocks;
@@ -17,7 +20,7 @@ mod upkeep;
 
 pub use self::catalog::notable_checks;
 pub(crate) use self::catalog::{
-    CatalogHealth, failing_since_ms, has_never_passed, is_flapping, is_lasting_failure, of_check,
+    CatalogHealth, failing_since_ms, has_never_passed, is_flapping, of_check,
 };
 pub use self::clocks::{DECIDING_SERVERS_MIN, next_clock_offset_s};
 pub use self::configuration::failed_rollouts;

@@ -1,5 +1,6 @@
 //! The English form of a [`Reason`]. It states what is known, and leaves advice to the next step.
 
+use tribune_mesh_model::stream::NOTE_START;
 use tribune_outcomes::{Cause, TokenUse};
 use tribune_state::mesh_traffic::FailureCause;
 
@@ -95,7 +96,10 @@ pub(super) fn sentence(reason: &Reason, problem: &Problem) -> String {
         }),
 
         Reason::CheckFailing if service_id.is_empty() => format!("check {check:?}: {output}"),
-        Reason::CheckFailing => format!("check {check:?} of {service_id} on {node}: {output}"),
+        Reason::CheckFailing => {
+            let output = with_separate_note(output);
+            format!("check {check:?} of {service_id} on {node}: {output}")
+        }
         Reason::CheckWithoutResult if service_id.is_empty() => {
             format!("check {check:?} has reported no result")
         }
@@ -282,6 +286,16 @@ fn observed(cause: &Cause, kind: ProblemKind) -> String {
         }
         Cause::InvalidConfiguration => "the configuration is not valid".into(),
         Cause::ProcessHangs => "the process has stopped answering".into(),
+    }
+}
+
+/// Ends a check's own output with a full stop, if the agent has added a note about a proxy.
+fn with_separate_note(output: &str) -> String {
+    match output.rsplit_once('\n') {
+        Some((own, note)) if note.starts_with(NOTE_START) => {
+            format!("{}. {note}", own.trim_end().trim_end_matches('.'))
+        }
+        _ => output.to_owned(),
     }
 }
 

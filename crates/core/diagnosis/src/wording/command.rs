@@ -147,7 +147,7 @@ impl CommandLine {
 }
 
 /// Quotes a word for a POSIX shell, if it needs that.
-pub fn quote(word: &str) -> String {
+fn quote(word: &str) -> String {
     let is_safe = |sign: char| sign.is_ascii_alphanumeric() || "/._-=:@".contains(sign);
     if !word.is_empty() && word.chars().all(is_safe) {
         word.to_owned()

@@ -10,7 +10,7 @@ mod summary;
 use tribune_outcomes::Part;
 
 pub use self::cause::describe_cause;
-pub use self::command::{command, quote};
+pub use self::command::command;
 pub(crate) use self::gap::gap;
 use crate::report::{FailedRequests, Problem};
 use crate::shorten::cut_text;

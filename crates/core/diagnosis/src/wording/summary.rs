@@ -116,7 +116,10 @@ pub(super) fn summary(problem: &Problem) -> String {
         OldRootKept => format!("An old root of the built-in CA stays trusted for {datacenter}."),
         BackupFailed => "The last backup failed.".to_owned(),
         BackupLate => "Backups are late.".to_owned(),
-        CheckFlapping => format!("The check {check} on {node} is flapping."),
+        CheckFlapping => match problem.subject.service_id.as_str() {
+            "" => format!("The check {check:?} on {node} is flapping."),
+            instance => format!("The check {check:?} of {instance} on {node} is flapping."),
+        },
         ReleasesDiffer => format!("The agents run {count} different releases."),
         NodeMaintenance => format!("The node {node} is in maintenance."),
         ServiceMaintenance => format!("{share} {} in maintenance.", verb("is", "are")),

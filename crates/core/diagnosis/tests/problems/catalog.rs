@@ -41,7 +41,7 @@ fn a_failing_check_is_not_listed_again_for_its_sidecar_its_flapping_or_its_calls
 
     // The calls count as failing for a moment longer.
     world.set_with_sidecar("n1", "db", "passing");
-    world.expect(&["warning: The check db on n1 is flapping."]);
+    world.expect(&[r#"warning: The check "db" of db on n1 is flapping."#]);
     world.now_ms += 601_000;
     world.expect(&["critical: Calls to db fail."]);
 }
@@ -431,4 +431,20 @@ fn kinds_of_a_later_version_can_be_read() {
             .kind,
         ProblemKind::Other
     );
+}
+
+#[test]
+fn the_note_about_a_stopped_proxy_is_a_sentence_of_its_own() {
+    let mut world = World::formed();
+    world.set_instance("n1", "db", "passing");
+    let note = "The proxy may have an old configuration: it is away.";
+    let failing = CheckRow {
+        output: format!("connection refused\n{note}"),
+        ..check("db:1", "critical")
+    };
+    world.register("n1", Some(sidecar("db")), failing);
+    let cause = world
+        .expect(&["critical: db has no healthy sidecar."])
+        .cause;
+    assert!(cause.ends_with(&format!("refused. {note}")), "{cause}");
 }

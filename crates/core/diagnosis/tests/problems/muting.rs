@@ -171,3 +171,21 @@ fn a_mute_still_applies_when_more_or_fewer_nodes_have_the_problem() {
     world.outcomes.reports.pop();
     assert_eq!(world.diagnose().status, Verdict::Well);
 }
+
+#[test]
+fn the_mute_of_a_nodes_maintenance_covers_the_services_that_leave_with_it() {
+    let mut world = World::formed();
+    for (node, service) in [("n1", "db"), ("n2", "web")] {
+        world.set_instance(node, service, "passing");
+        world.diagnose();
+        world.remove_node(node);
+        world.report("n3", Part::Dns, service, Cause::NoInstance);
+    }
+    mute(&mut world, "node-maintenance");
+    mute(&mut world, "node-maintenance/n1");
+    assert_eq!(unmuted_ids(&mut world), ["service-missing/web"]);
+
+    // The node is back, but without its service.
+    world.set_node("n1", "serfHealth", "passing");
+    assert_eq!(unmuted_ids(&mut world).len(), 2);
+}

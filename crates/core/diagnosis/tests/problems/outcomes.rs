@@ -331,6 +331,20 @@ fn a_balancer_whose_agent_has_left_is_a_warning_until_the_agent_is_back() {
 }
 
 #[test]
+fn a_balancer_that_may_have_been_removed_with_its_agent_is_soon_forgotten() {
+    let mut world = world_with_a_balancer_without_its_agent();
+    world.outcomes.reports[0].is_silent = true;
+    world.outcomes.reports[0].age_ms = 119_000;
+    assert_eq!(world.ids(), ["reports-missing/n1/name"]);
+    world.outcomes.reports[0].age_ms = 120_000;
+    world.expect(&[]);
+
+    // If the agent returns after all, the balancer has time for its next report.
+    world.run_agents(&["n1"]);
+    world.expect(&[]);
+}
+
+#[test]
 fn a_short_restart_of_its_agent_is_no_problem_of_a_balancer() {
     let mut world = world_with_a_balancer_without_its_agent();
     world.expect(&[]);

@@ -1,5 +1,6 @@
 //! Deployments and restarts raise no alarm, but a check that stays critical does.
 
+use tribune_api::messages::{SERVICE_DRAIN_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_diagnosis::facts::ServerHealth;
 use tribune_outcomes::{Cause, Part};
 
@@ -231,7 +232,7 @@ fn a_few_restarts_are_not_flapping_but_many_are() {
     let mut world = world_with_two_instances();
     let totals = [(); 6].map(|()| restart_web(&mut world, 2000));
     assert_eq!(totals, [0, 0, 0, 0, 0, 1]);
-    world.expect(&["warning: The check web on n1 is flapping."]);
+    world.expect(&[r#"warning: The check "web" of web on n1 is flapping."#]);
 
     // The next failure is not taken for a restart either.
     set_web(&mut world, "n1", "critical", "connection refused");
@@ -243,11 +244,11 @@ fn a_few_restarts_are_not_flapping_but_many_are() {
 }
 
 #[test]
-fn four_changes_are_flapping_if_one_failure_has_lasted() {
+fn two_outages_are_not_flapping_once_they_are_repaired() {
     let mut world = world_with_two_instances();
-    restart_web(&mut world, 20_000);
-    restart_web(&mut world, 2000);
-    world.expect(&["warning: The check web on n1 is flapping."]);
+    assert_eq!(restart_web(&mut world, 30_000), 0);
+    world.now_ms += 400_000;
+    assert_eq!(restart_web(&mut world, 16_000), 0);
 }
 
 #[test]
@@ -273,4 +274,37 @@ fn a_new_instance_may_take_minutes_to_start_while_another_serves() {
     world.expect(&[]);
     world.now_ms += 1000;
     world.expect(&["warning: web: 1 of 2 instances does not pass."]);
+}
+
+#[test]
+fn a_deployment_may_take_an_instance_out_of_use_for_minutes_while_another_serves() {
+    for (prefix, status, id) in [
+        (
+            SERVICE_MAINTENANCE_CHECK,
+            "critical",
+            "service-maintenance/web",
+        ),
+        (SERVICE_DRAIN_CHECK, "critical", "service-drained/web"),
+        (SERVICE_DRAIN_CHECK, "warning", "service-drained/web"),
+    ] {
+        let mut world = world_with_two_instances();
+        let planned = check(&format!("{prefix}web"), status);
+        world.register("n1", Some(instance("web")), planned);
+        world.expect(&[]);
+        set_web(&mut world, "n1", "critical", "connection refused");
+        world.now_ms += 299_000;
+        world.expect(&[]);
+        set_web(&mut world, "n1", "passing", "ok");
+        world.now_ms += 1000;
+        assert_eq!(world.ids(), [id]);
+    }
+}
+
+#[test]
+fn the_maintenance_of_the_last_usable_instance_is_reported_at_once() {
+    let mut world = world_with_two_instances();
+    let planned = check(&format!("{SERVICE_MAINTENANCE_CHECK}web"), "critical");
+    world.register("n1", Some(instance("web")), planned);
+    world.remove_node("n2");
+    assert_eq!(world.ids(), ["service-maintenance/web"]);
 }

@@ -67,6 +67,10 @@ impl<'a> Symptom<'a> {
                 let is_unsteady = check.kind != ALIAS && flaps(check, evidence);
                 is_settling(check, row, evidence) && !is_unsteady
             }
+            ProblemKind::ServiceMaintenance | ProblemKind::ServiceDrained => {
+                settling::may_be_deployment(check, evidence.facts.now_ms)
+                    && has_usable_peer(row, &evidence.catalog)
+            }
             ProblemKind::CheckFlapping => !flaps(check, evidence),
             _ => false,
         };
@@ -87,6 +91,13 @@ impl<'a> Symptom<'a> {
         matches!(
             self.kind,
             ProblemKind::ServiceFailing | ProblemKind::SidecarFailing
+        )
+    }
+
+    fn is_planned(&self) -> bool {
+        matches!(
+            self.kind,
+            ProblemKind::ServiceMaintenance | ProblemKind::ServiceDrained
         )
     }
 
@@ -130,6 +141,16 @@ fn is_settling(check: &CheckRow, row: &ServiceRow, evidence: &Evidence<'_>) -> b
     may_pass_soon && catalog.instances(&row.service).usable > 0
 }
 
+/// True if another instance or sidecar can take the requests of this one.
+fn has_usable_peer(row: &ServiceRow, catalog: &CatalogHealth<'_>) -> bool {
+    let counts = if is_sidecar(row) {
+        catalog.sidecars(&row.proxy_destination)
+    } else {
+        catalog.instances(&row.service)
+    };
+    counts.usable > usize::from(catalog.is_usable(row))
+}
+
 /// True if the check changes more often than restarts would explain.
 fn flaps(check: &CheckRow, evidence: &Evidence<'_>) -> bool {
     let may_be_restarts =
@@ -170,6 +191,13 @@ fn independent_symptoms(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
     }
     if symptoms.iter().any(Symptom::is_failure) {
         symptoms.retain(|symptom| symptom.kind != ProblemKind::CheckFlapping);
+    }
+    // An instance that a deployment has taken out of use is expected to stop for a while.
+    let is_deployment = |symptom: &Symptom<'_>| symptom.is_planned() && symptom.is_settling;
+    if symptoms.iter().any(is_deployment) {
+        for symptom in symptoms.iter_mut().filter(|symptom| symptom.is_failure()) {
+            symptom.is_settling = true;
+        }
     }
     symptoms.order_by_key(|symptom| {
         (

@@ -15,7 +15,7 @@ use tribune_state::View;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 
 pub(crate) use self::health::CatalogHealth;
-pub(crate) use self::settling::{has_never_passed, is_lasting_failure};
+pub(crate) use self::settling::has_never_passed;
 use super::mesh::proxy_notes;
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Reason, Subject};

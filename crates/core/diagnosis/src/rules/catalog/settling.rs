@@ -7,13 +7,13 @@
 use tribune_api::duration;
 use tribune_state::catalog::CheckRow;
 
-use super::{ALIAS, failing_since_ms, is_critical, is_failing};
+use super::{ALIAS, failing_since_ms, is_critical};
 use crate::memory::age_ms;
 
 /// How long a new check may take to pass. An agent runs it first within eight seconds.
 const FIRST_PASS_MS_MAX: u64 = 15_000;
-/// The same for a new instance while others serve, so that a slow start harms nobody.
-const SPARE_FIRST_PASS_MS_MAX: u64 = 300_000;
+/// How long a deployment may keep an instance out of use while others serve, which harms nobody.
+const SPARE_OUT_OF_USE_MS_MAX: u64 = 300_000;
 /// How long an application or a sidecar may take to restart.
 const RESTART_MS_MAX: u64 = 5000;
 /// A check notices the end of a restart only at its next run. This limits the wait for that.
@@ -36,7 +36,12 @@ pub(super) fn is_starting(check: &CheckRow, now_ms: u64) -> bool {
 
 /// True for a new check that may still pass in time, if its service has other usable instances.
 pub(super) fn is_starting_as_spare(check: &CheckRow, now_ms: u64) -> bool {
-    is_new(check) && began_within(check, SPARE_FIRST_PASS_MS_MAX, now_ms)
+    is_new(check) && began_within(check, SPARE_OUT_OF_USE_MS_MAX, now_ms)
+}
+
+/// True if a drain or maintenance has lasted no longer than a deployment would explain.
+pub(super) fn may_be_deployment(check: &CheckRow, now_ms: u64) -> bool {
+    began_within(check, SPARE_OUT_OF_USE_MS_MAX, now_ms)
 }
 
 /// True if the check has never passed, and the application has not said itself that it fails.
@@ -70,11 +75,6 @@ pub(super) fn may_be_restart(check: &CheckRow, now_ms: u64) -> bool {
 /// runs the check as soon as the sidecar is back, so the interval does not matter.
 pub(super) fn may_be_restart_of_sidecar(check: &CheckRow, now_ms: u64) -> bool {
     is_run_by_agent(check) && is_critical(check) && began_within(check, RESTART_MS_MAX, now_ms)
-}
-
-/// True if the check has been failing for longer than a start or a restart would explain.
-pub(crate) fn is_lasting_failure(check: &CheckRow, now_ms: u64) -> bool {
-    is_failing(check) && !is_starting(check, now_ms) && !may_be_restart(check, now_ms)
 }
 
 /// A check that was written straight to the catalog has no type. Its status is always deliberate.

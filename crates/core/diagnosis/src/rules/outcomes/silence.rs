@@ -14,6 +14,9 @@ use crate::rules::Evidence;
 
 /// A reporter that can reach the servers again sends its next report within this time.
 const NEXT_REPORT_MS_MAX: u64 = 10_000;
+/// How long a balancer is reported after its agent has left. Nothing shows that it still runs, and
+/// it has often been removed together with the agent.
+const WITHOUT_AGENT_MS_MAX: u64 = 120_000;
 
 pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
     if evidence.reports.is_empty() {
@@ -69,7 +72,7 @@ fn with_running_agent(known: &KnownReport, now_ms: u64) -> Finding {
 /// agent may only be restarting, so this is no problem until the balancer counts as silent.
 fn without_agent(known: &KnownReport, now_ms: u64) -> Finding {
     let mut finding = silence_of(known, now_ms).because(Reason::AgentLeft);
-    finding.is_tentative = !known.is_silent;
+    finding.is_tentative = !known.is_silent || known.age_ms >= WITHOUT_AGENT_MS_MAX;
     finding.breaks = vec![Dependency::agent_of_balancers(&known.report.reporter.node)];
     finding
 }

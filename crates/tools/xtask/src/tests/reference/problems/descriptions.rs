@@ -221,7 +221,7 @@ const SERVICES: Group = Group {
             kind: "check-flapping",
             severity: Warning,
             meaning: "The status of a check has changed at least four times in ten minutes. \
-                A few brief restarts of an instance do not count.",
+                A few restarts or outages of an instance do not count.",
             action: "Find out why the result changes. To tolerate short failures, raise the \
                 check's `failures_before_critical`.",
             guide: "checks.md",
@@ -230,7 +230,8 @@ const SERVICES: Group = Group {
             kind: "service-maintenance",
             severity: Warning,
             meaning: "One or more instances of a service are in maintenance mode, so clients do \
-                not get them.",
+                not get them. This is reported after five minutes, or at once if no other \
+                instance is usable.",
             action: "When the work is done, run `tribune maint -disable -node=NODE -service=ID`.",
             guide: "nodes/maintenance.md",
         },
@@ -238,7 +239,8 @@ const SERVICES: Group = Group {
             kind: "service-drained",
             severity: Warning,
             meaning: "Someone has drained one or more instances of a service, to take them out of \
-                use.",
+                use. This is reported after five minutes, or at once if no other \
+                instance is usable.",
             action: "When the work is done, run `tribune services undrain -node=NODE ID`, or end \
                 the drain in the web UI.",
             guide: "nodes/maintenance.md",
