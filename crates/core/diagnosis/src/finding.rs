@@ -41,7 +41,7 @@ pub(crate) struct Finding {
     pub total: usize,
     pub nodes: BTreeSet<String>,
     /// What this finding lists if it becomes a problem itself.
-    pub effects: Effects,
+    pub effects_if_root: Effects,
 
     /// What does not work while this finding exists.
     pub breaks: Vec<Dependency>,
@@ -49,8 +49,8 @@ pub(crate) struct Finding {
     pub depends_on: Vec<Dependency>,
     /// The kinds and keys of findings that describe the same trouble less precisely.
     pub supersedes: Vec<(ProblemKind, String)>,
-    /// What this finding adds to the `effects` of its cause instead, if it has one.
-    pub as_effect: Effects,
+    /// What this finding adds to the effects of its cause instead, if it has one.
+    pub effects_for_parent: Effects,
     pub escalation: Escalation,
     /// The last time at which the failure is known to have happened. If a dependency was repaired
     /// later than that, the finding is only the aftermath. `None` means that it is current.
@@ -154,12 +154,16 @@ impl Finding {
             total: self.total,
             is_flapping: self.is_flapping,
             nodes: Names::first_of(&self.nodes),
-            unavailable: Names::first_of(&self.effects.unavailable),
-            affected: Names::first_of(self.effects.affected.difference(&self.effects.unavailable)),
-            callers: Names::first_of(&self.effects.callers),
-            requests: self.effects.first_requests(),
-            copies: Names::first_of(&self.effects.copies),
-            calls_reason: self.effects.calls,
+            unavailable: Names::first_of(&self.effects_if_root.unavailable),
+            affected: Names::first_of(
+                self.effects_if_root
+                    .affected
+                    .difference(&self.effects_if_root.unavailable),
+            ),
+            callers: Names::first_of(&self.effects_if_root.callers),
+            requests: self.effects_if_root.first_requests(),
+            copies: Names::first_of(&self.effects_if_root.copies),
+            calls_reason: self.effects_if_root.calls,
             ..Problem::default()
         };
         wording::describe(&mut problem, remote);

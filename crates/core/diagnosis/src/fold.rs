@@ -191,11 +191,11 @@ fn place(position: usize, parents: &[Option<Parent>]) -> Placement {
 
 /// Gives `root` what a less precise finding knows about the same trouble.
 fn inherit(root: &mut Finding, superseded: Finding) {
-    if !superseded.effects.unavailable.is_empty() {
+    if !superseded.effects_if_root.unavailable.is_empty() {
         root.severity = Severity::Critical;
     }
     root.note_time(superseded.since_ms);
-    root.effects.add(superseded.effects);
+    root.effects_if_root.add(superseded.effects_if_root);
 }
 
 fn add_effect(root: &mut Finding, effect: Finding) {
@@ -209,13 +209,13 @@ fn add_effect(root: &mut Finding, effect: Finding) {
         }
         Escalation::UnlessPlanned | Escalation::Never => {}
     }
-    let mut added = effect.as_effect;
+    let mut added = effect.effects_for_parent;
     added.affected.remove(&root.subject.service);
     if effect.kind == root.kind {
         // The root's reason already says how such calls fail.
         added.calls = None;
     }
-    root.effects.add(added);
+    root.effects_if_root.add(added);
 }
 
 /// Gives one key to findings that many nodes have in common. A finding that is muted by its own id
@@ -261,13 +261,13 @@ fn merge(first: &mut Finding, other: Finding) {
     first.count = first.count.max(other.count);
     first.total = first.total.max(other.total);
     first.nodes.extend(other.nodes);
-    first.effects.add(other.effects);
+    first.effects_if_root.add(other.effects_if_root);
     if first.part == other.part {
         first.counts = first.counts.plus(other.counts);
     } else {
         // Requests of different parts cannot be added up, so list them separately.
-        first.effects.add(Effects {
-            requests: other.as_effect.requests,
+        first.effects_if_root.add(Effects {
+            requests: other.effects_for_parent.requests,
             ..Effects::default()
         });
     }

@@ -83,7 +83,7 @@ fn of_node(node: &ListedNode, services: &[ListedService]) -> Option<Finding> {
         .iter()
         .filter(|row| row.problem.as_ref().is_some_and(is_here))
     {
-        let effects = &mut finding.effects;
+        let effects = &mut finding.effects_if_root;
         let is_down = service.status == Health::Critical;
         let names = if is_down {
             &mut effects.unavailable
@@ -119,7 +119,10 @@ fn of_service(service: &ListedService, all: &[ListedService]) -> Option<Finding>
     finding.count = service.instances.warning + service.instances.critical;
     finding.total = finding.count + service.instances.passing;
     if service.status == Health::Critical {
-        finding.effects.unavailable.insert(service.name.clone());
+        finding
+            .effects_if_root
+            .unavailable
+            .insert(service.name.clone());
         finding.severity = Severity::critical_if(kind == ProblemKind::ServiceFailing);
     }
     Some(finding)

@@ -629,6 +629,9 @@ fn the_report_about_a_proxy_replaces_the_note_in_its_check() {
     let problem = world.expect(&[summary]);
     assert_eq!(problem.reason, Reason::Observed(Cause::ProcessHangs));
     assert_eq!(problem.error, "raw error");
+    for next_step in [of_note.next_step, problem.next_step] {
+        assert_eq!(next_step, "Restart the proxy db-sidecar-proxy on n1.");
+    }
 }
 
 #[test]

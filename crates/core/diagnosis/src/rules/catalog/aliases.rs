@@ -28,7 +28,7 @@ fn of_echo(Echo { alias, origin }: &Echo<'_>, catalog: &CatalogHealth<'_>) -> Fi
     finding.count = 1;
     finding.total = instances.total;
     finding
-        .as_effect
+        .effects_for_parent
         .affected
         .insert(alias.service_name.to_string());
     finding.depends_on = vec![

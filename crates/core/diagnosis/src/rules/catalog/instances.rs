@@ -245,7 +245,7 @@ fn of_service(symptoms: &[Symptom<'_>], catalog: &CatalogHealth<'_>) -> Option<F
     finding.severity = Severity::critical_if(is_unavailable && worst.is_failure());
     if is_unavailable {
         finding
-            .effects
+            .effects_if_root
             .unavailable
             .insert(worst.service.to_string());
         finding.breaks.push(if worst.is_of_sidecar {

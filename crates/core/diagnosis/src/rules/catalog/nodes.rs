@@ -85,12 +85,18 @@ fn add_effects(finding: &mut Finding, check: &CheckRow, catalog: &CatalogHealth<
         let service = row.service.folded();
         let is_unavailable = is_critical(check) && catalog.instances(&service).usable == 0;
         if is_unavailable {
-            finding.effects.unavailable.insert(row.service.to_string());
+            finding
+                .effects_if_root
+                .unavailable
+                .insert(row.service.to_string());
             finding
                 .breaks
                 .push(Dependency::AnyInstance(service.clone()));
         } else {
-            finding.effects.affected.insert(row.service.to_string());
+            finding
+                .effects_if_root
+                .affected
+                .insert(row.service.to_string());
         }
         if is_loss(check) {
             finding.breaks.push(Dependency::NodesOf(service));

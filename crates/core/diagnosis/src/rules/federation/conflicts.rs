@@ -58,7 +58,7 @@ fn of_own_copies(source: &str, copies: &[CopyState]) -> Option<Finding> {
     let mut finding = Finding::warning(ProblemKind::CopyDiffers, source);
     source.clone_into(&mut finding.subject.datacenter);
     let names = counts.iter().map(|copy| copy.name.clone());
-    finding.effects.copies.extend(names);
+    finding.effects_if_root.copies.extend(names);
     Some(finding.because(Reason::RowsDiffer {
         copies: counts,
         is_detected_there: false,

@@ -24,8 +24,11 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
 fn failure(copy: &CopyState, facts: &Facts) -> Option<Finding> {
     let mut finding = Finding::warning(ProblemKind::CopyFailing, &copy.source);
     finding.subject.datacenter.clone_from(&copy.source);
-    finding.effects.copies.insert(copy.subject.clone());
-    finding.as_effect.copies.insert(copy.subject.clone());
+    finding.effects_if_root.copies.insert(copy.subject.clone());
+    finding
+        .effects_for_parent
+        .copies
+        .insert(copy.subject.clone());
     finding
         .depends_on
         .push(Dependency::Datacenter(copy.source.clone()));

@@ -61,7 +61,7 @@ fn of_datacenter(kind: ProblemKind, name: &str, evidence: &Evidence<'_>) -> Find
     for copy in copies.filter(|copy| copy.source == name) {
         finding.severity = Severity::Critical;
         if evidence.viewer.is_operator() {
-            finding.effects.copies.insert(copy.subject.clone());
+            finding.effects_if_root.copies.insert(copy.subject.clone());
         }
     }
     finding

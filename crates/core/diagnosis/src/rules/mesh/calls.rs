@@ -62,9 +62,12 @@ fn of_pair(pair: &FailingCalls, cause: FailureCause, facts: &Facts) -> Finding {
         attempts: pair.requests,
         failures: pair.errors,
     };
-    finding.effects.callers.insert(pair.source.clone());
-    finding.as_effect.callers.insert(pair.source.clone());
-    finding.as_effect.calls = Some(reason);
+    finding.effects_if_root.callers.insert(pair.source.clone());
+    finding
+        .effects_for_parent
+        .callers
+        .insert(pair.source.clone());
+    finding.effects_for_parent.calls = Some(reason);
     finding.escalation = Escalation::Always;
 
     if pair.source != WILDCARD {

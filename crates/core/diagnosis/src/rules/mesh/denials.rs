@@ -70,7 +70,7 @@ fn of_service(service: &ServiceName, pairs: &[(&DeniedCalls, Decision)]) -> Opti
     finding.subject.service.clone_from(&worst.destination);
     finding.subject.caller.clone_from(&worst.source);
     finding
-        .effects
+        .effects_if_root
         .callers
         .extend(pairs.iter().map(|(pair, _)| pair.source.clone()));
     Some(finding)

@@ -127,7 +127,10 @@ fn explain_silence(mut finding: Finding, proxy: &ServiceRow, evidence: &Evidence
     let now_ms = evidence.facts.now_ms;
     let service = served_service(proxy);
     finding.key = service.folded().to_string();
-    finding.as_effect.affected.insert(service.to_string());
+    finding
+        .effects_for_parent
+        .affected
+        .insert(service.to_string());
     finding.depends_on = vec![Dependency::agent_ports_on(proxy.node.as_str())];
     finding.may_outlast_repair_by(RECONNECT_MS_MAX, now_ms);
 

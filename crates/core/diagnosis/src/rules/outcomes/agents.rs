@@ -65,7 +65,7 @@ fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
     match (failing.activity.part, failing.cause()) {
         (Part::AntiEntropy, cause) if cause.is_denial() => {
             let mut finding = failing.of_node(ProblemKind::TokenRefused, now_ms);
-            finding.effects = finding.as_effect.clone();
+            finding.effects_if_root = finding.effects_for_parent.clone();
             finding
         }
         _ if counts_refused_reports(failing.activity) => {

@@ -81,7 +81,7 @@ impl<'a> FailingActivity<'a> {
 
         if !self.activity.service.is_empty() {
             finding
-                .as_effect
+                .effects_for_parent
                 .affected
                 .insert(self.activity.service.clone());
         }
@@ -92,7 +92,7 @@ impl<'a> FailingActivity<'a> {
                 .fails_at_least_one_in(STAYS_CRITICAL_ONE_IN);
             let requests = (self.activity.service.clone(), self.activity.part);
             finding
-                .as_effect
+                .effects_for_parent
                 .requests
                 .insert(requests, self.failing.recent);
         }

@@ -58,8 +58,8 @@ fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option
     if activity.part == Part::MeshCalls {
         let caller = &activity.name;
         finding.subject.caller.clone_from(caller);
-        finding.effects.callers.insert(caller.clone());
-        finding.as_effect.callers.insert(caller.clone());
+        finding.effects_if_root.callers.insert(caller.clone());
+        finding.effects_for_parent.callers.insert(caller.clone());
     }
 
     if !datacenter.is_empty() {
@@ -145,7 +145,7 @@ impl<'a> CallEnd<'a> {
 fn combine_with_other_end(finding: &mut Finding, failing: &FailingActivity<'_>) {
     if failing.activity.is_inbound {
         finding.counts = Counts::default();
-        finding.as_effect.requests.clear();
+        finding.effects_for_parent.requests.clear();
         finding.severity = Severity::Warning;
         finding.may_stay_critical = false;
     } else {
