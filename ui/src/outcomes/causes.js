@@ -14,6 +14,8 @@ function tokenName(use) {
       return t('The load balancer’s token');
     case 'proxy':
       return t('The proxy’s token');
+    case 'watch':
+      return t('The token of a watch');
     case 'request':
       return t('The token of a request');
     default:
@@ -108,6 +110,8 @@ export function partName(part) {
       return t('API requests');
     case 'api-access':
       return t('authorization of API requests');
+    case 'api-connections':
+      return t('connections to the API');
     case 'route':
       return t('requests through a load balancer');
     case 'mesh-calls':
@@ -138,6 +142,8 @@ export function partName(part) {
       return t('updating a proxy');
     case 'file-sync':
       return t('updating the files of a sync block');
+    case 'watch':
+      return t('running a watch');
     default:
       return part;
   }

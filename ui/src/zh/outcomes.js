@@ -5,6 +5,7 @@ export default {
   'The token of a service or check': '服务或检查的令牌',
   'The load balancer’s token': '负载均衡器的令牌',
   'The proxy’s token': '代理的令牌',
+  'The token of a watch': 'watch 的令牌',
   'The token of a request': '请求携带的令牌',
   'A token': '某个令牌',
   'The agent reaches no server.': '该 agent 无法连接任何服务器。',
@@ -89,5 +90,7 @@ export default {
   'The reports of other agents may be missing.': '可能缺少其他 agent 的报告。',
   'Routes of front doors': '入口的路由',
   'as seen from {name}': '{name} 所见',
+  'connections to the API': '连接 API',
+  'running a watch': '运行 watch',
   'updating the files of a sync block': '更新 sync 块的文件',
 };

@@ -555,7 +555,7 @@ components:
           type: string
           description: >-
             For `token-not-found` and `permission-denied`, which token was used: `agent`, `dns`,
-            `registration`, `balancer`, `proxy` or `request`.
+            `registration`, `balancer`, `proxy`, `watch` or `request`.
         Datacenter:
           type: string
           description: >-
@@ -1046,9 +1046,10 @@ components:
           type: string
           description: >-
             The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-access`,
-            `route`, `mesh-calls` or `consul-agent`. Or the background job: `listener`,
-            `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`, `reload`,
-            `certificate`, `balancer-updates` or `proxy-updates`. Later versions may add parts.
+            `api-connections`, `route`, `mesh-calls` or `consul-agent`. Or the background job:
+            `listener`, `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`,
+            `reload`, `certificate`, `balancer-updates`, `proxy-updates`, `file-sync` or `watch`.
+            Later versions may add parts.
         Service:
           type: string
           description: >-
@@ -1127,7 +1128,7 @@ components:
           type: string
           description: >-
             For `token-not-found` and `permission-denied`, which token was used: `agent`, `dns`,
-            `registration`, `balancer`, `proxy` or `request`.
+            `registration`, `balancer`, `proxy`, `watch` or `request`.
         Datacenter:
           type: string
           description: For `datacenter-unreachable`, the name of the datacenter.

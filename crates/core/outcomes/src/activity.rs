@@ -78,10 +78,12 @@ pub enum Part {
     DnsForwarding,
     /// Requests to the HTTP API.
     HttpApi,
-    /// Requests to the HTTP API that access control refuses, and TLS handshakes that fail because
-    /// of a certificate. Only failures are counted, so that one refused program is noticed among
-    /// many that work.
+    /// Requests to the HTTP API that access control refuses. Only failures are counted, so that one
+    /// refused program is noticed among many that work.
     ApiAccess,
+    /// Connections to the HTTP API that fail for one client alone, because it has too many or
+    /// because of a certificate. Only failures are counted.
+    ApiConnections,
     /// Requests or connections that a load balancer passes on. The name is that of the route, or
     /// the balancer's address if it has no routes.
     Route,
@@ -122,6 +124,9 @@ pub enum Part {
     /// The job of a `sync` block without a key prefix. The name is its destination. A block with a
     /// prefix reports the version that it could not apply instead.
     FileSync,
+    /// The job of a watch in the configuration. It fails if its token is refused, or if its program
+    /// cannot be started. The name has the watch's position in the configuration.
+    Watch,
 
     /// A part of a later version.
     #[default]
@@ -138,6 +143,7 @@ impl Part {
             | Part::DnsForwarding
             | Part::HttpApi
             | Part::ApiAccess
+            | Part::ApiConnections
             | Part::Route
             | Part::MeshCalls
             | Part::ConsulAgent
@@ -153,7 +159,8 @@ impl Part {
             | Part::Certificate
             | Part::BalancerUpdates
             | Part::ProxyUpdates
-            | Part::FileSync => true,
+            | Part::FileSync
+            | Part::Watch => true,
         }
     }
 }

@@ -168,6 +168,8 @@ pub enum TokenUse {
     Balancer,
     /// The token of a mesh proxy.
     Proxy,
+    /// The token of a watch in the agent's configuration.
+    Watch,
     /// The token that a program sent with its request.
     Request,
     /// A use that only a later version knows.

@@ -27,7 +27,9 @@ pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober
                 }
             }
             Err(error) => {
-                runs.failed(cause_of_file(&error), &error);
+                let watch = &runs.activity().name;
+                let message = format!("{watch} cannot run its program: {error}");
+                runs.failed(cause_of_file(&error), &message);
                 tracing::warn!(program = exec.args.first(), %error, "cannot run a watch handler");
             }
         },

@@ -6,6 +6,7 @@
 //! Source: Consul 2.1 documentation, "Watches".
 
 mod handler;
+mod refusals;
 #[cfg(test)]
 mod tests;
 
@@ -18,9 +19,12 @@ use tribune_base::task::boxed;
 use tribune_client::Error;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::{ApiHandle, Call, FILTERED, INDEX};
+use tribune_http_server::Reply;
 use tribune_local_services::Prober;
 use tribune_reporting::{Activity, Part, Tracker};
 use tribune_watch::{ConfiguredWatch, Fetched, PlanError, Runner};
+
+use self::refusals::Refusals;
 
 /// The running watches. Dropping this value stops them.
 pub struct Watches {
@@ -47,9 +51,11 @@ impl Watches {
         for (number, watch) in (1..).zip(watches) {
             let handle = self.handle.clone();
             let prober = self.prober.clone();
-            let runs =
-                outcomes.tracker(Activity::of(Part::Other).named(&format!("watch {number}")));
-            self.running.spawn(boxed(run(watch, handle, prober, runs)));
+            let name = format!("watch {number}");
+            let runs = outcomes.tracker(Activity::of(Part::Watch).named(&name));
+            let refusals = Refusals::new(&outcomes, name);
+            self.running
+                .spawn(boxed(run(watch, handle, prober, runs, refusals)));
         }
     }
 }
@@ -73,6 +79,7 @@ async fn run(
     handle: Arc<ApiHandle>,
     prober: Arc<dyn Prober>,
     runs: Tracker,
+    refusals: Refusals,
 ) {
     let ConfiguredWatch {
         plan,
@@ -80,11 +87,12 @@ async fn run(
         token,
     } = watch;
     let mut runner = Runner::new(plan);
+    let read = |target| {
+        let reply = refusals.count(answer(&handle, token.secret().into(), target));
+        async { Ok(fetched(reply.await)) }
+    };
     loop {
-        let next_change = runner
-            .next(|target| fetch(&handle, token.secret().into(), target))
-            .await;
-        match next_change {
+        match runner.next(&read).await {
             Ok(change) => handler::call(&handler, &change, prober.as_ref(), &runs).await,
             // No pause is needed here, because the runner delays its next query after an error.
             Err(error) => tracing::warn!(
@@ -101,6 +109,10 @@ pub async fn fetch(
     caller: tribune_state::Caller,
     target: String,
 ) -> Result<Fetched, Error> {
+    Ok(fetched(answer(handle, caller, target).await))
+}
+
+async fn answer(handle: &ApiHandle, caller: tribune_state::Caller, target: String) -> Reply {
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     let mut call = Call {
         caller,
@@ -110,11 +122,11 @@ pub async fn fetch(
     if !handle.api().config.role.server && !call.params.has("consistent") {
         call.params.push("cached", String::new());
     }
-    Ok(fetched(handle.answer(path, call).await))
+    handle.answer(path, call).await
 }
 
 /// Converts a reply of the API to the form that a watch reads. A missing index counts as 0.
-pub fn fetched(reply: tribune_http_server::Reply) -> Fetched {
+pub fn fetched(reply: Reply) -> Fetched {
     let index_header = reply
         .headers
         .get(INDEX)

@@ -7,17 +7,20 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec};
+use tribune_cluster::ClusterError;
 use tribune_fixtures::MemoryCluster;
 use tribune_http_api::Api;
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_metrics::Registry;
+use tribune_reporting::{Cause, TokenUse};
 use tribune_server::Identity;
+use tribune_state::acl::Denial;
 use tribune_state::catalog::CheckStatus;
 
 use super::*;
 
-fn api() -> Arc<Api> {
+fn api(cluster: MemoryCluster) -> Arc<Api> {
     let config = tribune_fixtures::config("ports { serf_lan = -1 }");
     let lan = tribune_membership::LanPool::start(&config, &Identity::fresh(None), None)
         .unwrap()
@@ -33,7 +36,7 @@ fn api() -> Arc<Api> {
     Api::new(
         tribune_http_endpoints::ROUTES,
         config,
-        Arc::new(MemoryCluster::new()),
+        Arc::new(cluster),
         None,
         parts,
     )
@@ -96,7 +99,7 @@ async fn notification(
 
 #[tokio::test]
 async fn a_watch_reports_each_change_with_its_index_until_it_is_replaced() {
-    let api = api();
+    let api = api(MemoryCluster::new());
     let handle = Arc::new(ApiHandle::new(api.as_ref().clone()));
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let mut watches = Watches::new(handle, Arc::new(Remembers(Mutex::new(sender))));
@@ -118,4 +121,46 @@ async fn a_watch_reports_each_change_with_its_index_until_it_is_replaced() {
     watches.replace(Vec::new()).await;
     put(&api, "2").await;
     assert!(receiver.try_recv().is_err());
+}
+
+/// Runs `watch` until it is reported as failing, and returns the cause.
+async fn reported_cause(cluster: MemoryCluster, watch: ConfiguredWatch) -> Cause {
+    let api = api(cluster);
+    let handle = Arc::new(ApiHandle::new(api.as_ref().clone()));
+    let (sender, _requests) = mpsc::unbounded_channel();
+    let mut watches = Watches::new(handle, Arc::new(Remembers(Mutex::new(sender))));
+    watches.replace(vec![watch]).await;
+
+    let outcomes = &api.monitoring.outcomes;
+    let mut samples = tokio::time::interval(Duration::from_secs(1));
+    for _ in 0..10 {
+        samples.tick().await;
+        outcomes.sample();
+        let mut rows = outcomes.activities().into_iter();
+        if let Some(row) = rows.find(|row| row.failing.is_some()) {
+            assert_eq!(row.activity.part, Part::Watch);
+            return row.last_failure.unwrap().failure.cause;
+        }
+    }
+    panic!("nothing was reported");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_program_is_reported_after_a_single_run() {
+    let watch = watching(json!({"type": "key", "key": "w", "args": ["./no-such-handler"]}));
+    assert_eq!(
+        reported_cause(MemoryCluster::new(), watch).await,
+        Cause::FileMissing
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_token_is_reported() {
+    let mut cluster = MemoryCluster::new();
+    cluster.refusal = |_| Some(ClusterError::Denied(Denial::UnknownToken));
+    let token = TokenUse::Watch;
+    assert_eq!(
+        reported_cause(cluster, called("http://a/")).await,
+        Cause::TokenNotFound { token }
+    );
 }

@@ -37,6 +37,7 @@ pub(crate) struct RequestOutcomes {
     /// The trackers of each route, in the order of the route table.
     routes: Vec<RouteTrackers>,
     connections: Tracker,
+    client_limit: Tracker,
     handshakes: Tracker,
     memory: Tracker,
     other_datacenters: Tracker,
@@ -85,7 +86,8 @@ impl RequestOutcomes {
             outcomes: outcomes.clone(),
             routes: routes.collect(),
             connections: tracker(Part::HttpApi, "connections"),
-            handshakes: tracker(Part::ApiAccess, "TLS handshakes"),
+            client_limit: tracker(Part::ApiConnections, "limit per client"),
+            handshakes: tracker(Part::ApiConnections, "TLS handshakes"),
             memory: tracker(Part::HttpApi, "memory"),
             other_datacenters: tracker(Part::HttpApi, "other datacenters"),
         }
@@ -168,31 +170,34 @@ impl RequestOutcomes {
     }
 
     pub fn count_lost_connection(&self, lost: &LostConnection) {
-        let (cause, error) = match lost {
+        let (tracker, cause, error) = match lost {
             LostConnection::OverLimit { limit, client } => {
-                let reason = match limit {
-                    ConnectionLimit::PerClient => {
-                        "that address has reached limits.http_max_conns_per_client"
-                    }
-                    ConnectionLimit::Total => {
-                        "all clients together have as many as the limit of open files allows"
-                    }
+                let (tracker, reason) = match limit {
+                    ConnectionLimit::PerClient => (
+                        &self.client_limit,
+                        "that address has reached limits.http_max_conns_per_client",
+                    ),
+                    ConnectionLimit::Total => (
+                        &self.connections,
+                        "all clients together have as many as the limit of open files allows",
+                    ),
                 };
                 let client = client.ip().to_canonical();
                 let error = format!("refused an HTTP connection from {client}: {reason}");
-                (Cause::Overloaded, error)
+                (tracker, Cause::Overloaded, error)
             }
             LostConnection::NotAccepted(error) => (
+                &self.connections,
                 cause_of_io(error),
                 format!("cannot accept HTTP connections: {error}"),
             ),
             LostConnection::CertificateRefused { error, client } => {
                 let client = client.ip().to_canonical();
                 let error = format!("an HTTPS connection from {client} has failed: {error}");
-                return self.handshakes.failed(Cause::TlsFailed, &error);
+                (&self.handshakes, Cause::TlsFailed, error)
             }
         };
-        self.connections.failed(cause, &error);
+        tracker.failed(cause, &error);
     }
 }
 
@@ -226,6 +231,24 @@ fn group(pattern: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_limit_of_all_clients_is_a_failure_of_the_api() {
+        for (limit, expected) in [
+            (ConnectionLimit::PerClient, Part::ApiConnections),
+            (ConnectionLimit::Total, Part::HttpApi),
+        ] {
+            let outcomes = Outcomes::default();
+            let requests = RequestOutcomes::new(&outcomes, &[]);
+            let client = ([127, 0, 0, 1], 1).into();
+            requests.count_lost_connection(&LostConnection::OverLimit { limit, client });
+            outcomes.sample();
+
+            let rows = outcomes.activities();
+            let failed = rows.iter().find(|row| row.minute.failures > 0).unwrap();
+            assert_eq!(failed.activity.part, expected);
+        }
+    }
 
     #[test]
     fn a_group_is_the_start_of_a_pattern() {

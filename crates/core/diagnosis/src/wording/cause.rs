@@ -306,6 +306,7 @@ pub(super) fn token_name(token: TokenUse) -> &'static str {
         TokenUse::Registration => "the token of a service or a check",
         TokenUse::Balancer => "the balancer's token",
         TokenUse::Proxy => "the proxy's token",
+        TokenUse::Watch => "the watch's token",
         TokenUse::Request => "the application's token",
         TokenUse::Other => "a token",
     }

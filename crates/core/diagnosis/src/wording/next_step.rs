@@ -303,6 +303,7 @@ fn replace_token(token: TokenUse, service: &str, machine: &str) -> String {
         }
         TokenUse::Balancer => format!("Give the load balancer on {machine} a valid token."),
         TokenUse::Proxy => format!("Restart the proxy on {machine} with a valid token."),
+        TokenUse::Watch => format!("Give the watch on {machine} a valid token, and reload."),
         TokenUse::Request => format!("Give the application that calls {machine} a valid token."),
         TokenUse::Other => format!("Replace that token on {machine}."),
     }

@@ -136,6 +136,7 @@ fn of_agent(problem: &Problem) -> String {
         Part::DnsForwarding => format!("Forwarding DNS questions fails on {nodes}."),
         Part::HttpApi => format!("Requests to the HTTP API fail on {nodes}."),
         Part::ApiAccess => format!("Access control refuses requests on {nodes}."),
+        Part::ApiConnections => format!("Some clients cannot connect to the HTTP API on {nodes}."),
         Part::Route => format!("Requests to the route {name} fail on {nodes}."),
         Part::MeshCalls => format!("Calls in the mesh fail on {nodes}."),
         Part::ConsulAgent => format!("Requests of Consul's agent {name} fail on {nodes}."),
@@ -158,6 +159,7 @@ fn of_agent(problem: &Problem) -> String {
         Part::BalancerUpdates => format!("A load balancer on {nodes} gets no updates."),
         Part::ProxyUpdates => format!("The proxy {name} on {nodes} gets no updates."),
         Part::FileSync => format!("The sync block for {name} fails on {nodes}."),
+        Part::Watch => format!("A watch does not work on {nodes}."),
         Part::Other => format!("A part of the agent fails on {nodes}."),
     }
 }

@@ -130,8 +130,9 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         }
         // The services of one of the two agents do not reach the catalog.
         Part::Join if *failing.cause() == Cause::NameTaken => Severity::Critical,
-        // Anybody can send a wrong token or ask for a foreign name, which must not page anybody.
-        Part::ApiAccess | Part::DnsForwarding => Severity::Warning,
+        // Anybody can send a wrong token, open many connections or ask for a foreign name. That
+        // must not page anybody.
+        Part::ApiAccess | Part::ApiConnections | Part::DnsForwarding => Severity::Warning,
         // The process goes on with what it has. If requests fail too, they make this critical.
         Part::Join
         | Part::Disk
@@ -141,6 +142,7 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         | Part::BalancerUpdates
         | Part::ProxyUpdates
         | Part::FileSync
+        | Part::Watch
         | Part::Other => Severity::Warning,
     }
 }
