@@ -24,6 +24,14 @@ pub fn with_tls(config: crate::Config, tls: Option<rustls::ClientConfig>) -> Res
     crate::call::Transport::with_tls(config, tls).map(Client)
 }
 
+/// Returns a clone of `client` whose calls go to the agent's own datacenter. Building a second
+/// client instead would read the token file and the TLS files again, which fails for pipes.
+pub fn in_own_datacenter(client: &Client) -> Client {
+    let mut client = client.clone();
+    client.0.ignores_datacenter = true;
+    client
+}
+
 /// The settings of a client.
 pub fn config(client: &Client) -> &crate::Config {
     let (config, _) = client.0.settings();

@@ -115,6 +115,21 @@ async fn a_path_that_asks_for_a_consistent_read_does_not_become_stale() {
     );
 }
 
+#[cfg(feature = "internals")]
+#[tokio::test]
+async fn a_clone_for_the_own_datacenter_names_no_datacenter() {
+    let fake = Fake::script(vec![respond(200, 0, "[]"), respond(200, 0, "[]")]).await;
+    let config = Config {
+        datacenter: Some("dc2".into()),
+        ..Config::new(&fake.address)
+    };
+    let remote = Client::new(config).unwrap();
+    let local = crate::raw::in_own_datacenter(&remote);
+    local.get("/v1/kv/a").await.unwrap();
+    remote.get("/v1/kv/a").await.unwrap();
+    assert_eq!(fake.lines(), ["GET /v1/kv/a", "GET /v1/kv/a?dc=dc2"]);
+}
+
 /// As `consul watch -datacenter` needs it.
 #[tokio::test]
 async fn options_are_appended_to_a_path_with_a_query() {

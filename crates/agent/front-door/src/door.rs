@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tribune_acme::Store;
-use tribune_balancer::Instance;
 use tribune_balancer::proxy::Proxy;
+use tribune_balancer::{Instance, LoadBalancer};
 use tribune_base::Failure;
 use tribune_base::task::{boxed, spawn_blocking};
 use tribune_cert_store::CertificateStore;
@@ -70,6 +70,19 @@ pub struct Location {
     pub datacenter: String,
     /// The agent's data directory. `None` for `tribune lb` and for a development agent.
     pub data_dir: Option<PathBuf>,
+    /// The datacenter that the HTTP client of `tribune lb` reads. Empty for the agent's own.
+    pub client_datacenter: String,
+}
+
+impl Location {
+    /// Returns the datacenter whose services `balancer` uses, or an empty string if none is named.
+    pub fn datacenter_of<'a>(&'a self, balancer: &'a LoadBalancer) -> &'a str {
+        if balancer.datacenter.is_empty() {
+            &self.client_datacenter
+        } else {
+            &balancer.datacenter
+        }
+    }
 }
 
 /// The settings of a load balancer, with all the files that they name already loaded. They are

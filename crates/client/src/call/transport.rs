@@ -37,6 +37,8 @@ pub(crate) struct Transport {
     pub token_file: Option<Arc<TokenFile>>,
     shared: Arc<Shared>,
     pub timeouts: Timeouts,
+    /// True if calls go to the agent's own datacenter, whichever one the configuration names.
+    pub ignores_datacenter: bool,
 }
 
 struct Shared {
@@ -77,6 +79,7 @@ impl Transport {
         let server_name = config.tls_files.server_name.clone().unwrap_or_default();
         let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
         Transport {
+            ignores_datacenter: false,
             shared: Arc::new(Shared {
                 pool,
                 config,
@@ -218,8 +221,13 @@ impl Transport {
     fn with_defaults(&self, call: &Call) -> Call {
         let config = &self.shared.config;
         let mut call = call.clone();
+        let datacenter = if self.ignores_datacenter {
+            &None
+        } else {
+            &config.datacenter
+        };
         let defaults = [
-            ("dc", &config.datacenter),
+            ("dc", datacenter),
             ("ns", &config.namespace),
             ("partition", &config.partition),
         ];

@@ -381,6 +381,7 @@ impl Owner<'_> {
             instance,
             datacenter: node.datacenter.clone(),
             data_dir,
+            client_datacenter: String::new(),
         }
     }
 }
@@ -388,8 +389,8 @@ impl Owner<'_> {
 impl Running {
     fn monitored(&self) -> Option<Monitored> {
         let setup = &self.setup;
-        let datacenter = &setup.config.balancer().datacenter;
-        let is_own_datacenter = datacenter.is_empty() || *datacenter == setup.location.datacenter;
+        let datacenter = setup.location.datacenter_of(setup.config.balancer());
+        let is_own_datacenter = datacenter.is_empty() || datacenter == setup.location.datacenter;
         let service = match &setup.config {
             BalancerConfig::Plain(plain) if plain.routes.is_empty() && plain.service != BY_HOST => {
                 plain.service.clone()
@@ -400,7 +401,7 @@ impl Running {
             listeners: setup.addresses().collect(),
             service,
             address: setup.addresses().next()?,
-            datacenter: (!is_own_datacenter).then(|| datacenter.clone()),
+            datacenter: (!is_own_datacenter).then(|| datacenter.to_owned()),
             reports_regularly: setup.is_separate || setup.description().has_route_table,
             certificate_files: if setup.is_separate {
                 certificate_files(&setup.config)

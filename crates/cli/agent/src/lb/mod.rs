@@ -33,7 +33,7 @@ use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
 use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
-use tribune_client::Client;
+use tribune_client::{Client, raw};
 use tribune_config::runtime::BalancerConfig;
 use tribune_front_door::{AgentApi, FileReporter, RemoteAgent};
 
@@ -97,9 +97,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_json = false;
     let (log, telemetry) = install_log(flags.text_or("log-level", "info"), is_json)?;
     rlimit::raise();
-    // `-datacenter` selects only the services to balance, and is already in their settings.
-    // Certificates and reports belong to the agent's own datacenter.
-    let client = console.client(&flags.without("datacenter"))?;
+    let client = if settings::has_own_datacenter(flags, &configs) {
+        // Here `-datacenter` selects only the services to balance, and is already in the settings.
+        // The client must fetch the balancers' TLS certificates from the local datacenter.
+        console.client(&flags.without("datacenter"))?
+    } else {
+        console.client(flags)?
+    };
     let result = runtime()?.block_on(async {
         // Catch SIGUSR1, which would otherwise end the process. Existing logrotate rules for
         // Traefik and nginx send it.
@@ -223,11 +227,15 @@ impl Balancing {
             client.clone(),
             observers.outcomes().clone(),
         ));
+        let location = Location {
+            client_datacenter: raw::config(&client).datacenter.clone().unwrap_or_default(),
+            ..Location::default()
+        };
         let mut balancing = Balancing {
             client,
             agent: agent.clone(),
             configs: configs.clone(),
-            location: Location::default(),
+            location,
             running: LoadBalancers::new(agent, observers.clone()),
             expiry_warnings: JoinSet::new(),
             reporters: Vec::new(),
@@ -236,7 +244,8 @@ impl Balancing {
         balancing.location = balancing.read_location().await;
         balancing.apply(configs, PORT_WAIT_AT_START).await?;
         if let Some((_, address)) = balancing.running.addresses().first() {
-            balancing.reports = Some(Reports::start(&balancing.client, &observers, *address));
+            let local_client = raw::in_own_datacenter(&balancing.client);
+            balancing.reports = Some(Reports::start(&local_client, &observers, *address));
         }
         Ok(balancing)
     }
@@ -330,12 +339,12 @@ impl Balancing {
 
     /// Returns true if the name of the agent's datacenter is still unknown, and a load balancer
     /// needs it. Balancers that take routes from service tags need it, because those tags can refer
-    /// to the name. A balancer with the setting `datacenter` needs it to tell whether its services
+    /// to the name. A balancer that is given a datacenter needs it to tell whether its services
     /// are those of its own cluster.
     fn lacks_datacenter(&self) -> bool {
         let uses_datacenter = |config: &BalancerConfig| {
             matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)
-                || !config.balancer().datacenter.is_empty()
+                || !self.location.datacenter_of(config.balancer()).is_empty()
         };
         self.location.datacenter.is_empty() && self.configs.iter().any(uses_datacenter)
     }

@@ -321,6 +321,16 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
+/// Returns true if the balancers have their own `datacenter` setting, separate from the HTTP
+/// client's. `-datacenter` then goes into their `load_balancer` blocks, where it selects only the
+/// services to balance, and the client stays in the local datacenter.
+///
+/// A `FrontDoor` (a load balancer that routes to many services) needs this, because its
+/// certificates must come from the local datacenter. So does `-config-file`, which may define one.
+pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
+    flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
+}
+
 /// Parses a `load_balancer` block after overriding its keys with the flags.
 fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerError> {
     if let Some(keys) = block.as_object_mut() {
@@ -330,11 +340,16 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
                 set(keys, flag.name, value);
             }
         }
-        if let Some(datacenter) = flags.given("datacenter") {
-            keys.insert("datacenter".to_owned(), datacenter.into());
-        }
     }
-    BalancerConfig::parse(&block)
+    let config = BalancerConfig::parse(&block)?;
+    // The kind of balancer is known only after parsing, so the block is parsed a second time.
+    if let Some(datacenter) = flags.given("datacenter")
+        && has_own_datacenter(flags, std::slice::from_ref(&config))
+    {
+        block["datacenter"] = datacenter.into();
+        return BalancerConfig::parse(&block);
+    }
+    Ok(config)
 }
 
 /// Returns a flag's value as a configuration file would have it, or `None` if the flag is not
@@ -453,8 +468,7 @@ mod tests {
             json!({}),
             "-service=web -listen=:80 -tag=a -datacenter=west",
         );
-        let block =
-            json!({ "service": "web", "listen": ":80", "tags": ["a"], "datacenter": "west" });
+        let block = json!({ "service": "web", "listen": ":80", "tags": ["a"] });
         assert_eq!(
             config,
             BalancerConfig::Plain(tribune_balancer::LoadBalancer::parse(&block).unwrap())
