@@ -120,6 +120,7 @@ impl Observer {
         state
             .certificates
             .extend(ordered.filter_map(CertificateStatus::trouble));
+        state.certificates.sort_by_key(CertificateTrouble::urgency);
         state
     }
 

@@ -229,9 +229,16 @@ impl Edge {
     }
 
     /// Returns the hosts of routes whose TLS handshakes keep failing for lack of a certificate.
+    /// Hosts that work over plain HTTP are left out, because browsers try HTTPS for those too.
     pub fn hosts_without_certificate(&self) -> Vec<String> {
         let mut hosts = self.shared.uncovered_hosts.failing(now());
         hosts.retain(|host| self.shared.lacks_certificate(host));
+        if hosts.is_empty() {
+            return hosts;
+        }
+        for plain in self.table().plain_http_hosts() {
+            hosts.retain(|host| !host.eq_ignore_ascii_case(plain));
+        }
         hosts
     }
 

@@ -139,6 +139,14 @@ impl Route {
         })
     }
 
+    /// True if one of the route's steps, or its action, is a redirect to HTTPS.
+    pub fn has_redirect_to_https(&self) -> bool {
+        let is_such_step =
+            |step: &Step| matches!(step, Step::Redirect(redirect) if is_to_https(redirect));
+        self.steps.iter().any(is_such_step)
+            || matches!(&self.action, Action::Redirect(redirect) if is_to_https(redirect))
+    }
+
     /// True if the route's allow and deny lists are checked against the direct peer and every
     /// address in `X-Forwarded-For`, and not only against the client.
     ///

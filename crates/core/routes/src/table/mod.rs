@@ -41,7 +41,7 @@ pub use self::service::Registration;
 use self::service::Service;
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
-use crate::model::{BackendKey, Connection, Redirect, Request, Warning, challenge_token};
+use crate::model::{BackendKey, Connection, Redirect, Request, Route, Warning, challenge_token};
 use crate::settings::Settings;
 
 #[derive(Clone)]
@@ -267,6 +267,28 @@ impl Table {
 
     pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
         self.usage.tls_hosts()
+    }
+
+    /// Returns the hosts that routes name and serve over plain HTTP, without a redirect to HTTPS.
+    /// This visits every route, and may return a host more than once.
+    pub fn plain_http_hosts(&self) -> impl Iterator<Item = &str> {
+        self.entries()
+            .map(|entry| &entry.route)
+            .filter(|route| self.serves_plain_http(route))
+            .flat_map(|route| route.condition.named_hosts())
+            .map(host::name)
+    }
+
+    fn serves_plain_http(&self, route: &Route) -> bool {
+        if route.has_redirect_to_https() {
+            return false;
+        }
+        self.settings
+            .listeners
+            .iter()
+            .filter(|listener| !listener.is_tcp && !listener.has_tls)
+            .filter(|listener| self.settings.https_redirect(&listener.name).is_none())
+            .any(|listener| route.is_on(&listener.name) && listener.carries(route.transport))
     }
 
     /// True if it has no route, and keeps nothing for earlier ones.

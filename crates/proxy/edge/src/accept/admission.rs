@@ -402,6 +402,7 @@ impl NewConnection<'_> {
                 port.shared.uncovered_hosts.note_failure(host, now());
             }
         })?;
+        port.shared.uncovered_hosts.note_success(server_name);
         let (_, tls_connection) = stream.get_ref();
         let handshake = Handshake::of(tls_connection, client_verifier);
         let is_authenticated = handshake.subject(&routing).is_some();

@@ -82,6 +82,22 @@ async fn only_the_host_of_a_route_is_reported_for_lacking_a_certificate() {
 }
 
 #[tokio::test]
+async fn a_host_needs_no_certificate_while_plain_http_serves_it() {
+    let ca = Ca::new(&["a.test"]);
+    for (redirects, expected) in [(false, vec!["b.test"]), (true, vec![])] {
+        let front = Front::start(json!({
+            "listen": ":80",
+            "listen_https": ":443",
+            "redirect_to_https": redirects,
+            "certificate_dir": ca.directory(),
+            "routes": [{ "host": "b.test", "service": "web" }],
+        }));
+        let table = front.edge.table();
+        assert_eq!(table.plain_http_hosts().collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_route_checks_the_client_certificate_for_each_request() {
     let ca = Ca::new(&["*.a.test", "b.test"]);
     let clients = Ca::new(&[]);

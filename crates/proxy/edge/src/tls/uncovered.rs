@@ -1,7 +1,7 @@
 //! Remembers the hosts of routes whose TLS handshakes fail for lack of a certificate.
 //!
-//! A route may be meant for plain HTTP only, so a missing certificate matters only while clients
-//! keep asking for it.
+//! Clients such as a CDN may accept the default certificate, so a missing certificate matters only
+//! while handshakes keep failing and none succeeds.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -42,6 +42,10 @@ impl UncoveredHosts {
         streak.failures = streak.failures.saturating_add(1);
     }
 
+    pub fn note_success(&self, server_name: &str) {
+        lock(&self.0).retain(|host, _| !host.eq_ignore_ascii_case(server_name));
+    }
+
     /// Returns the hosts whose handshakes keep failing.
     pub fn failing(&self, now: Duration) -> Vec<String> {
         let hosts = lock(&self.0);
@@ -65,6 +69,18 @@ impl Streak {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_successful_handshake_ends_the_failures_of_its_host() {
+        let hosts = UncoveredHosts::default();
+        for second in [0, 1, 5] {
+            for host in ["a.test", "b.test"] {
+                hosts.note_failure(host.to_owned(), Duration::from_secs(second));
+            }
+        }
+        hosts.note_success("A.test");
+        assert_eq!(hosts.failing(Duration::from_secs(5)), ["b.test"]);
+    }
 
     #[test]
     fn a_host_is_reported_while_its_handshakes_keep_failing() {
