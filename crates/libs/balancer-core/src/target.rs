@@ -224,21 +224,12 @@ struct Statistics {
     /// When the instance stopped receiving requests: its first ejection since the last success, or
     /// the moment when it became critical or was drained.
     out_since_ms: AtomicU64,
-    /// When the instance last began a response, or zero if it never has.
-    responded_at_ms: AtomicU64,
     latencies: Latencies,
     /// Whether a request to the instance has ever succeeded over HTTP/1.1, and over HTTP/2.
     has_http1: AtomicBool,
     has_http2: AtomicBool,
     /// The reason for the instance's latest ejection.
     reason: Mutex<String>,
-}
-
-impl Statistics {
-    #[inline]
-    fn note_response(&self, now: Duration) {
-        self.responded_at_ms.store(to_ms(now).max(1), Relaxed);
-    }
 }
 
 /// What the outcome of a request says about the health of its instance.
@@ -371,15 +362,9 @@ impl Target {
         self.statistics.latencies.add(time, now);
     }
 
-    /// Records that the instance has begun a response, whatever its status.
     #[inline]
-    pub fn note_response(&self, now: Duration) {
-        self.statistics.note_response(now);
-    }
-
-    #[inline]
-    pub fn history(&self) -> TargetHistory {
-        TargetHistory(self.statistics.clone())
+    pub fn handle(&self) -> TargetHandle {
+        TargetHandle(self.statistics.clone())
     }
 
     /// Records that a request to the instance has succeeded over HTTP/2, or else over HTTP/1.1.
@@ -489,24 +474,13 @@ impl Drop for OpenRequest {
     }
 }
 
-/// Tells a waiting request whether its instance responds to other requests.
+/// Lets a request name its instance in an error, without copying the address.
 #[derive(Clone, Debug)]
-pub struct TargetHistory(Arc<Statistics>);
+pub struct TargetHandle(Arc<Statistics>);
 
-impl TargetHistory {
+impl TargetHandle {
     pub fn address(&self) -> &str {
         &self.0.address
-    }
-
-    /// Like [`Target::note_response`].
-    pub fn note_response(&self, now: Duration) {
-        self.0.note_response(now);
-    }
-
-    /// Returns when the instance last began a response, or `None` if it never has.
-    pub fn responded_at(&self) -> Option<Duration> {
-        let at_ms = self.0.responded_at_ms.load(Relaxed);
-        (at_ms > 0).then(|| Duration::from_millis(at_ms))
     }
 }
 

@@ -19,13 +19,15 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderV
 use hyper::{Response, StatusCode, Version};
 
 use super::head::headers::{has_other_coding, prepare_response};
+use super::http1::Http1Error;
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
 use super::instance::upstream::{InstanceBody, Upstreams};
+use super::progress::ServedResponse;
 use super::refusal::{Failure, REVOKED_TEXT, Refusal};
 use super::router::Exchange;
 use super::services::Service;
-use super::tally::{Fault, FaultKind, Tally};
+use super::tally::{Fault, FaultKind};
 use super::upload::RequestBody;
 use crate::target::OpenRequest;
 
@@ -178,41 +180,46 @@ impl Default for ResponseBody {
 pub struct Watchers {
     /// The request's observer, which must be kept alive until the response has ended.
     pub exchange: Option<Rc<dyn Exchange>>,
-    /// The tally that has counted the request as served.
-    pub served_in: Option<Arc<Tally>>,
+    /// `None` if the request has no tally, or has already been counted as failed.
+    pub served: Option<ServedResponse>,
 }
 
 impl Watchers {
     /// Reports that the instance has not completed the response by its deadline.
     #[cold]
     pub fn note_overdue(&self) {
-        let fault = Fault::new(FaultKind::TimedOut, "the response did not end in time");
-        self.fail(Failure::Timeout, fault);
+        if let Some(exchange) = &self.exchange {
+            exchange.fail(Failure::Timeout);
+        }
+        if let Some(served) = &self.served {
+            let text = "the response did not end in time";
+            served.note_fault(Fault::new(FaultKind::TimedOut, text));
+        }
     }
 
     #[cold]
     fn note_break(&self, error: &BoxError) {
-        let text = format!("the response broke off: {error}");
-        self.fail(Failure::Broken, Fault::new(FaultKind::ConnectionLost, text));
+        if let Some(exchange) = &self.exchange {
+            exchange.fail(Failure::Broken);
+        }
+        // The client's own broken upload also ends the response.
+        let is_clients_fault = matches!(error.downcast_ref(), Some(Http1Error::RequestBody));
+        if let Some(served) = &self.served
+            && !is_clients_fault
+        {
+            let text = format!("the response broke off: {error}");
+            served.note_fault(Fault::new(FaultKind::ConnectionLost, text));
+        }
     }
 
     fn note_trailers(&self, trailers: &HeaderMap) {
         if let Some(exchange) = &self.exchange {
             exchange.note_trailers(trailers);
         }
-        if let Some(tally) = &self.served_in
+        if let Some(served) = &self.served
             && is_grpc_unavailable(trailers)
         {
-            tally.count_failed_late(Fault::grpc_unavailable());
-        }
-    }
-
-    fn fail(&self, failure: Failure, fault: Fault) {
-        if let Some(exchange) = &self.exchange {
-            exchange.fail(failure);
-        }
-        if let Some(tally) = &self.served_in {
-            tally.count_failed_late(fault);
+            served.note_fault(Fault::grpc_unavailable());
         }
     }
 }

@@ -187,7 +187,7 @@ impl Worker {
         let waiting = WaitingClient {
             exchange: &exchange,
             body: &body,
-            progress: &progress,
+            request_number: progress.number,
             is_answered: false,
         };
         // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
@@ -214,11 +214,11 @@ impl Worker {
         // If the proxy responds by itself, nobody reads the rest of the body, or the tunnel data
         // after a `CONNECT`. An HTTP/1 connection must then close after the response.
         let has_unread_input = is_connect || !body.is_complete();
-        let mut served_in = None;
+        let mut served = None;
         // `problem` explains a failure for the log, and is otherwise empty.
         let (mut answer, problem) = match forwarded {
             Ok(ResponseSource::Instance(response)) => {
-                served_in = progress.end_with_response(&response, version);
+                served = progress.end_with_head(&response, version);
                 let answer = Answer {
                     deadline,
                     ends_connection: is_body_withheld,
@@ -263,10 +263,7 @@ impl Worker {
                 &problem,
             );
         }
-        answer.watchers = Watchers {
-            exchange,
-            served_in,
-        };
+        answer.watchers = Watchers { exchange, served };
         answer
     }
 
@@ -437,7 +434,7 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
-    progress: &'a Progress,
+    request_number: Option<u64>,
     is_answered: bool,
 }
 
@@ -459,7 +456,7 @@ impl WaitingClient<'_> {
         let http1_connection = interim.link();
         let closed = poll_fn(|_| {
             // A request that is still being routed may get its observer later.
-            let is_watched = || self.exchange.get().is_some() || self.progress.awaits_counting();
+            let is_watched = || self.exchange.get().is_some();
             if http1_connection.is_some_and(|connection| connection.has_ended()) && is_watched() {
                 return Poll::Ready(());
             }
@@ -471,10 +468,9 @@ impl WaitingClient<'_> {
     }
 
     fn note_departure(&self) {
-        let since_upload = self.body.time_since_upload();
-        self.progress.note_departure(since_upload);
+        tracing::debug!(request = self.request_number, "the client stopped waiting");
         if let Some(exchange) = self.exchange.get() {
-            exchange.note_departure(since_upload);
+            exchange.note_departure(self.body.time_since_upload());
         }
     }
 }

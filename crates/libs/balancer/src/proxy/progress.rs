@@ -1,5 +1,4 @@
-//! Follows one HTTP request until its response begins, for the `Tally` that counts it and for the
-//! debug log.
+//! Follows one HTTP request, for the `Tally` that counts it and for the debug log.
 //!
 //! Invariant: a request is counted at most once, because counting it takes the tally out.
 
@@ -9,15 +8,19 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use hyper::body::Body;
 use hyper::{Response, StatusCode, Version};
 use tracing::Level;
 
 use super::body::is_grpc_unavailable;
-use super::patience::Departure;
 use super::refusal::Refusal;
 use super::services::now;
 use super::tally::{Fault, FaultKind, Tally, is_failure_status};
-use crate::target::{Target, TargetHistory};
+use crate::target::{Target, TargetHandle};
+
+/// A stream that breaks off within this time has failed. One that has lasted longer may simply end
+/// with its instance, as watches and pooled connections do in every deployment.
+pub const EARLY_BREAK_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Progress {
     /// Identifies the request in the debug log. It is `None` while that log is off.
@@ -25,11 +28,10 @@ pub(super) struct Progress {
     tally: RefCell<Option<Arc<Tally>>>,
     /// The latest attempt to get a response from an instance.
     wait: Cell<Option<Wait>>,
-    has_client_left: Cell<bool>,
 }
 
 struct Wait {
-    instance: TargetHistory,
+    instance: TargetHandle,
     since: Duration,
 }
 
@@ -42,7 +44,6 @@ impl Progress {
             number: is_logged.then(|| NEXT_NUMBER.fetch_add(1, Relaxed)),
             tally: RefCell::new(None),
             wait: Cell::new(None),
-            has_client_left: Cell::new(false),
         }
     }
 
@@ -52,16 +53,11 @@ impl Progress {
         self.tally.replace(Some(tally));
     }
 
-    /// True if the request has a tally, and has not been counted yet.
-    pub fn awaits_counting(&self) -> bool {
-        self.tally.borrow().is_some()
-    }
-
     /// Records that the request is being sent to `target`.
     #[inline]
     pub fn wait_for(&self, target: &Target, now: Duration) {
         self.wait.set(Some(Wait {
-            instance: target.history(),
+            instance: target.handle(),
             since: now,
         }));
     }
@@ -73,7 +69,7 @@ impl Progress {
     }
 
     /// Counts a response from an instance or from the handler. `version` is that of the client.
-    /// Returns the tally if the request counts as served, since the response may still break off.
+    /// Returns the tally if the request counts as served.
     #[inline]
     pub fn end_with_response<B>(
         &self,
@@ -89,6 +85,22 @@ impl Progress {
         self.end_as_served()
     }
 
+    /// Like [`Progress::end_with_response`], for a response whose body may still break off.
+    #[inline]
+    pub fn end_with_head(
+        &self,
+        response: &Response<impl Body>,
+        version: Version,
+    ) -> Option<ServedResponse> {
+        let tally = self.end_with_response(response, version)?;
+        Some(ServedResponse {
+            sample_number: tally.sample_number(),
+            tally,
+            requested_at: self.wait.take()?.since,
+            has_length: response.body().size_hint().exact().is_some(),
+        })
+    }
+
     /// Counts an error response of the balancer itself.
     pub fn end_with_refusal(&self, refusal: &Refusal) {
         let Some(tally) = self.tally.take() else {
@@ -96,38 +108,7 @@ impl Progress {
         };
         match refusal.fault() {
             Some(fault) => tally.count_failed(fault),
-            None => tally.count_refused(),
-        }
-    }
-
-    /// Counts a failure if the client has given up on an instance that hangs. Otherwise the request
-    /// is still counted when it ends, because the client may have closed only its sending side.
-    ///
-    /// `since_upload` is the time since the request's body was complete, if it has one.
-    pub fn note_departure(&self, since_upload: Option<Duration>) {
-        self.note_departure_at(now(), since_upload);
-    }
-
-    fn note_departure_at(&self, now: Duration, since_upload: Option<Duration>) {
-        // The wait ends when the client closes its sending side, however late it disconnects.
-        let had_left = self.has_client_left.replace(true);
-        if had_left {
-            return;
-        }
-        let Some(Wait { instance, since }) = self.wait.take() else {
-            return;
-        };
-        let since_sending = now.saturating_sub(since);
-        let waited = since_sending.min(since_upload.unwrap_or(Duration::MAX));
-        tracing::debug!(request = self.number, ?waited, "the client stopped waiting");
-
-        let departure = Departure {
-            at: now,
-            waited,
-            has_route_responded: self.has_route_served(),
-        };
-        if let Some(fault) = departure.fault(&instance) {
-            self.end_as_failed(|| fault);
+            None => tally.count_served(),
         }
     }
 
@@ -144,11 +125,6 @@ impl Progress {
         Fault::new(FaultKind::Status(status.as_u16()), text)
     }
 
-    fn has_route_served(&self) -> bool {
-        let tally = self.tally.borrow();
-        tally.as_ref().is_some_and(|tally| tally.has_served())
-    }
-
     #[cold]
     fn end_as_failed(&self, fault: impl FnOnce() -> Fault) {
         if let Some(tally) = self.tally.take() {
@@ -157,10 +133,41 @@ impl Progress {
     }
 }
 
+/// A response that was counted as served when it began.
+#[derive(Clone)]
+pub struct ServedResponse {
+    tally: Arc<Tally>,
+    /// The sample of `tally` that contains the success.
+    sample_number: u64,
+    requested_at: Duration,
+    /// True if the instance has announced the body's length, so that the body is not a stream.
+    has_length: bool,
+}
+
+impl ServedResponse {
+    /// Counts a response that has ended with `fault`, unless it was a stream that had been working.
+    #[cold]
+    pub fn note_fault(&self, fault: Fault) {
+        self.note_fault_at(now(), fault);
+    }
+
+    fn note_fault_at(&self, now: Duration, fault: Fault) {
+        let is_early = now.saturating_sub(self.requested_at) <= EARLY_BREAK_TIME_MAX;
+        if !is_early && !self.has_length {
+            return;
+        }
+        if self.sample_number == self.tally.sample_number() {
+            self.tally.count_failed_late(fault);
+        } else {
+            // Its success has been reported already, and must not be taken from newer requests.
+            self.tally.count_failed(fault);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Instance;
 
     fn counted_in(tally: &Arc<Tally>) -> Progress {
         let progress = Progress::begin();
@@ -179,32 +186,25 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_gives_up_is_a_failure_only_if_its_instance_has_stopped_responding() {
-        let sent_at_ms = 10_000;
-        // The instance's last response, whether the route has served any, and the client's wait.
-        for (case, responded_at_ms, has_route_served, waited_ms, is_failure) in [
-            ("a hang", Some(5000), true, 1000, true),
-            ("a hang since the start", None, true, 1000, true),
-            ("a quick cancellation", Some(5000), true, 100, false),
-            ("a long poll among others", Some(12_000), true, 9000, false),
-            ("a pause between responses", Some(9500), true, 1000, false),
-            ("nothing but long polls", None, false, 9000, false),
+    fn a_stream_fails_only_if_it_breaks_off_early() {
+        // The served and the failed requests, if a newer request is served in the next sample.
+        for (case, has_length, age_s, expected) in [
+            ("a stream that breaks at once", false, 1, (1, 1)),
+            ("a stream that ends with its instance", false, 10, (1, 0)),
+            ("a long download", true, 10, (1, 1)),
         ] {
-            let tally = Arc::<Tally>::default();
-            if has_route_served {
-                tally.count_served();
-            }
-            let target = Target::new(Instance::default(), Duration::ZERO);
-            let progress = counted_in(&tally);
-            progress.wait_for(&target, Duration::from_millis(sent_at_ms));
-            if let Some(at_ms) = responded_at_ms {
-                target.note_response(Duration::from_millis(at_ms));
-            }
-            progress.note_departure_at(Duration::from_millis(sent_at_ms + waited_ms), None);
-            progress.note_departure_at(Duration::from_secs(100), None);
+            let response = ServedResponse {
+                tally: Arc::default(),
+                sample_number: 0,
+                requested_at: Duration::ZERO,
+                has_length,
+            };
+            response.tally.take();
+            response.tally.count_served();
+            response.note_fault_at(Duration::from_secs(age_s), Fault::grpc_unavailable());
 
-            let has_failed = tally.take().is_some_and(|traffic| traffic.failed > 0);
-            assert_eq!(has_failed, is_failure, "{case}");
+            let traffic = response.tally.take().unwrap();
+            assert_eq!((traffic.served, traffic.failed), expected, "{case}");
         }
     }
 }

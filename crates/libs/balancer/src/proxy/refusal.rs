@@ -144,12 +144,11 @@ impl Refusal {
                  block_endpoints forbids it"
             )
         } else if critical_count > 0 {
-            let finding = if critical_count == 1 {
-                format!("the only instance of {name} has a critical check")
-            } else {
-                format!("all {critical_count} instances of {name} have a critical check")
-            };
-            format!("{finding}; see `tribune why service {name}`")
+            // Clients may match this text, so it stays the same for a single instance.
+            format!(
+                "all {critical_count} instances of {name} have a critical check; see `tribune why \
+                 service {name}`"
+            )
         } else {
             no_match_text(settings, name)
         };

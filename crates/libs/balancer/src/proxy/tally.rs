@@ -15,11 +15,9 @@ pub use tribune_balancer_core::fault::FaultKind;
 /// Counts the requests or TCP connections of one route or service.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// The requests that have been served since the tally was created, without `refused`.
-    served_total: AtomicU64,
-    /// The part of `served_total` that `take` has already returned.
-    served_taken: AtomicU64,
-    refused: AtomicU64,
+    served: AtomicU64,
+    /// How often `take` has been called.
+    sample_number: AtomicU64,
     failed: Mutex<Failed>,
 }
 
@@ -32,20 +30,11 @@ struct Failed {
 }
 
 impl Tally {
-    /// Counts a request that has received the response that it should, even if that is a 4xx.
+    /// Counts a request that has received the response that it should, even if that is a 4xx. A
+    /// request that was refused on purpose, or that its client has aborted, counts here too.
     #[inline]
     pub fn count_served(&self) {
-        self.served_total.fetch_add(1, Relaxed);
-    }
-
-    /// Counts a request that the balancer has refused on purpose, or that its client has aborted.
-    /// The request is reported as served, but does not show that the instances respond.
-    pub(super) fn count_refused(&self) {
-        self.refused.fetch_add(1, Relaxed);
-    }
-
-    pub(super) fn has_served(&self) -> bool {
-        self.served_total.load(Relaxed) > 0
+        self.served.fetch_add(1, Relaxed);
     }
 
     pub fn count_failed(&self, fault: Fault) {
@@ -54,7 +43,7 @@ impl Tally {
         failed.last = Some(fault);
     }
 
-    /// Counts a failure of a request that was counted as served when its response began.
+    /// Counts a failure of a request that was counted as served a moment ago.
     pub fn count_failed_late(&self, fault: Fault) {
         let mut failed = self.failed();
         failed.count += 1;
@@ -62,13 +51,18 @@ impl Tally {
         failed.last = Some(fault);
     }
 
+    /// Identifies the sample that the next `take` will return.
+    #[inline]
+    pub(super) fn sample_number(&self) -> u64 {
+        self.sample_number.load(Relaxed)
+    }
+
     /// Returns what has been counted since the previous call, or `None` if nothing has.
     pub fn take(&self) -> Option<Traffic> {
+        self.sample_number.fetch_add(1, Relaxed);
         let failed = std::mem::take(&mut *self.failed());
-        let total = self.served_total.load(Relaxed);
-        let taken = self.served_taken.fetch_max(total, Relaxed);
-        let begun = total.saturating_sub(taken);
-        let served = begun.saturating_sub(failed.late_count) + self.refused.swap(0, Relaxed);
+        let begun = self.served.swap(0, Relaxed);
+        let served = begun.saturating_sub(failed.late_count);
         (served > 0 || failed.count > 0).then_some(Traffic {
             served,
             failed: failed.count,

@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
-use super::patience::FirstResponse;
 use super::refusal::{Failure, Refusal};
 use super::router::handler::Destination;
 use super::router::metered::MeteredClient;
@@ -29,14 +28,13 @@ use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
 use super::watched_reads::WatchedReads;
 use super::{services, tunnel};
 use crate::selection::Request;
-use crate::target::{OpenRequest, RequestResult, TargetHistory};
+use crate::target::{OpenRequest, RequestResult};
 
 /// Limits how long the orderly shutdown of a denied client's connection may take.
 const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 struct ConnectedInstance {
     stream: InstanceStream,
-    history: TargetHistory,
     /// The instance counts as busy with this connection until this is dropped.
     open: OpenRequest,
 }
@@ -79,7 +77,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         // connection does not keep the watch running after a reload has removed the service.
         drop(backend);
         drop(dialer);
-        carry(client, instance, exchange, tally.as_deref()).await;
+        carry(client, instance, exchange).await;
     };
     tokio::select! {
         biased;
@@ -96,8 +94,7 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     };
     let dialer = rules.dialer();
     let connected = connect(&rules, &service, &dialer, client_ip, None).await;
-    let tally = service.tally.clone();
-    count(tally.as_deref(), connected.as_ref().err());
+    count(service.tally.as_deref(), connected.as_ref().err());
     let Ok(instance) = connected else {
         return;
     };
@@ -106,7 +103,7 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     drop(rules);
     drop(service);
     drop(dialer);
-    carry(client, instance, None, tally.as_deref()).await;
+    carry(client, instance, None).await;
 }
 
 /// Counts a connection that has reached an instance, or has ended with `refusal`.
@@ -121,12 +118,7 @@ fn count(tally: Option<&Tally>, refusal: Option<&Refusal>) {
 }
 
 /// Copies bytes between a client and its instance, until the connection ends.
-async fn carry(
-    client: ClientStream,
-    instance: ConnectedInstance,
-    exchange: Option<&dyn Exchange>,
-    tally: Option<&Tally>,
-) {
+async fn carry(client: ClientStream, instance: ConnectedInstance, exchange: Option<&dyn Exchange>) {
     if let Some(exchange) = exchange {
         exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
     }
@@ -135,20 +127,15 @@ async fn carry(
     let client_probe = socket_of(&client).probe();
     let instance_probe = instance_probe(&instance.stream);
 
-    let first_response = FirstResponse::new(instance.history, tally);
-    let mut is_first_read = true;
+    // An instance can reject a connection after the TLS handshake, which only the first read shows.
+    let mut awaits_first_read = exchange;
     let instance_stream = WatchedReads::new(instance.stream, |result| {
-        if !std::mem::take(&mut is_first_read) {
-            return;
-        }
-        first_response.note_instance_read(result);
-        // An instance can reject a connection after the TLS handshake, which only this read shows.
-        if let Some(exchange) = exchange {
+        if let Some(exchange) = awaits_first_read.take() {
             exchange.note_acceptance(result.is_ok());
         }
     });
     let client = MeteredClient {
-        stream: WatchedReads::new(client, |result| first_response.note_client_read(result)),
+        stream: client,
         exchange,
     };
     tunnel::carry((client, client_probe), (instance_stream, instance_probe)).await;
@@ -218,7 +205,6 @@ async fn connect(
                 );
                 return Ok(ConnectedInstance {
                     stream: instance,
-                    history: target.history(),
                     open,
                 });
             }

@@ -643,7 +643,8 @@ impl Exchange for OpenExchange {
             self.outcome.finish();
         } else {
             // The connection was closed before its first byte, which counts as an error.
-            self.outcome.reject(&self.connection.counters);
+            self.outcome
+                .reject(&self.connection.counters, self.began.elapsed());
         }
     }
 

@@ -449,9 +449,6 @@ fn record_outcome(
         Err(_) => return,
     };
     let now = services::now();
-    if sent.is_ok() {
-        target.note_response(now);
-    }
     // A failure over an HTTP version that the instance does not support is not counted. Otherwise,
     // one client could eject it for everyone by asking for gRPC or for an upgrade.
     if matches!(verdict, RequestResult::Failed) && target.lacks_protocol(is_http2) {

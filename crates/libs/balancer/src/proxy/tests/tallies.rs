@@ -85,29 +85,7 @@ fn give_up_after(world: &World, patience: Duration) {
 }
 
 #[test]
-fn one_hanging_instance_is_noticed_while_another_one_serves() {
-    let world = World::start(LoadBalancer::default(), &[answers, hangs]);
-    std::thread::scope(|scope| {
-        for _ in 0..8 {
-            scope.spawn(|| {
-                for _ in 0..2 {
-                    give_up_after(&world, Duration::from_secs(2));
-                }
-            });
-        }
-    });
-    let fault = loop {
-        if let Some(fault) = next_traffic(&world).last_fault {
-            break fault;
-        }
-    };
-    assert_eq!(fault.kind, FaultKind::TimedOut);
-    let address = world.addresses[1].to_string();
-    assert!(fault.text.contains(&address), "{}", fault.text);
-}
-
-#[test]
-fn a_tcp_instance_hangs_only_if_it_used_to_respond() {
+fn a_tcp_connection_without_a_reply_has_not_failed() {
     fn answers_once(_: usize, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
         while let Some(head) = read_head(&mut stream) {
@@ -132,11 +110,8 @@ fn a_tcp_instance_hangs_only_if_it_used_to_respond() {
         stream.read_to_end(&mut Vec::new()).unwrap();
         next_traffic(&world).last_fault.map(|fault| fault.kind)
     };
-    assert_eq!(call(b"LOG\r\n\r\n", Duration::from_secs(1)), None);
     assert_eq!(call(b"PING\r\n\r\n", Duration::from_secs(20)), None);
-    assert_eq!(call(b"", Duration::from_secs(2)), None, "an idle client");
-    let fault = call(b"GET\r\n\r\n", Duration::from_secs(1));
-    assert_eq!(fault, Some(FaultKind::TimedOut));
+    assert_eq!(call(b"LOG\r\n\r\n", Duration::from_secs(3)), None);
 }
 
 #[test]
@@ -155,9 +130,42 @@ fn an_instance_without_tls_is_said_not_to_speak_it() {
 }
 
 #[test]
-fn a_route_with_nothing_but_cancelled_long_polls_does_not_fail() {
-    let world = World::start(LoadBalancer::default(), &[hangs]);
-    give_up_after(&world, Duration::from_secs(1));
+fn a_cancelled_long_poll_has_not_failed() {
+    fn answers_only_posts(_: usize, stream: TcpStream) {
+        let mut stream = BufReader::new(stream);
+        while let Some(head) = read_head(&mut stream) {
+            if head.starts_with("POST") {
+                let answer = b"HTTP/1.1 204 No Content\r\n\r\n";
+                stream.get_mut().write_all(answer).unwrap();
+            }
+        }
+    }
+    let world = World::start(LoadBalancer::default(), &[answers_only_posts]);
+    let mut client = world.connect();
+    let request = b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 0\r\n\r\n";
+    client.write_all(request).unwrap();
+    assert_eq!(next_traffic(&world).served, 1);
+
+    give_up_after(&world, Duration::from_secs(3));
+    assert_eq!(next_traffic(&world).failed, 0);
+}
+
+#[test]
+fn an_upload_that_breaks_after_the_response_has_begun_has_not_failed() {
+    fn responds_early(_: usize, stream: TcpStream) {
+        let mut stream = BufReader::new(stream);
+        read_head(&mut stream);
+        let half = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf";
+        stream.get_mut().write_all(half).unwrap();
+        let _ = stream.read_to_end(&mut Vec::new());
+    }
+    let world = World::start(LoadBalancer::default(), &[responds_early]);
+    let mut client = BufReader::new(world.connect());
+    let start = b"POST / HTTP/1.1\r\nHost: web\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n";
+    client.get_mut().write_all(start).unwrap();
+    assert!(read_head(&mut client).unwrap().contains("200"));
+    client.get_mut().write_all(b"not a chunk\r\n").unwrap();
+    let _ = client.read_to_end(&mut Vec::new());
     assert_eq!(next_traffic(&world).failed, 0);
 }
 
