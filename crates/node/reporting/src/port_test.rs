@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tribune_base::task::{boxed, spawn, spawn_blocking};
@@ -23,10 +23,15 @@ use crate::tracker::Tracker;
 const TEST_PAUSE: Duration = Duration::from_secs(2);
 /// A port on the same machine answers at once, unless its packets are dropped.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// Each running test occupies a thread, and a proxy may have hundreds of ports.
+const TESTS_AT_ONCE_MAX: usize = 4;
 /// A DNS header with the opcode `STATUS`. The agent answers "not implemented", and counts nothing.
 ///
 /// Source: RFC 1035, 4.1.1.
 const DNS_STATUS_REQUEST: [u8; 12] = [0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// The permits that all [`PortTest`]s of the process share.
+static TEST_PERMITS: Semaphore = Semaphore::const_new(TESTS_AT_ONCE_MAX);
 
 /// A port on which this process listens. The address may be a wildcard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +84,9 @@ impl PortTest {
         let task = spawn(boxed(async move {
             loop {
                 sleep(TEST_PAUSE).await;
+                let permit = TEST_PERMITS.acquire().await;
                 let failure = port.test(&purpose).await;
+                drop(permit);
                 if let Some(tracker) = &tracker {
                     tracker.record(failure.clone());
                 }
@@ -210,6 +217,19 @@ mod tests {
         assert_eq!(test.failure(), None);
         test.last_failure.changed().await.unwrap();
         assert_eq!(test.failure().unwrap().cause, Cause::PortBlocked);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_test_waits_while_too_many_others_run() {
+        let count = u32::try_from(TESTS_AT_ONCE_MAX).unwrap();
+        let others = TEST_PERMITS.acquire_many(count).await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut test = PortTest::start_untracked(Port::Tcp(listener.local_addr().unwrap()), "HTTP");
+        let waited = tokio::time::timeout(TEST_PAUSE * 10, test.last_failure.changed()).await;
+        assert!(waited.is_err());
+
+        drop(others);
+        test.last_failure.changed().await.unwrap();
     }
 
     #[test]
