@@ -187,7 +187,7 @@ impl Worker {
         let waiting = WaitingClient {
             exchange: &exchange,
             body: &body,
-            request_number: progress.number,
+            progress: &progress,
             is_answered: false,
         };
         // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
@@ -434,7 +434,7 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
-    request_number: Option<u64>,
+    progress: &'a Progress,
     is_answered: bool,
 }
 
@@ -456,7 +456,7 @@ impl WaitingClient<'_> {
         let http1_connection = interim.link();
         let closed = poll_fn(|_| {
             // A request that is still being routed may get its observer later.
-            let is_watched = || self.exchange.get().is_some();
+            let is_watched = || self.exchange.get().is_some() || self.progress.awaits_counting();
             if http1_connection.is_some_and(|connection| connection.has_ended()) && is_watched() {
                 return Poll::Ready(());
             }
@@ -468,9 +468,10 @@ impl WaitingClient<'_> {
     }
 
     fn note_departure(&self) {
-        tracing::debug!(request = self.request_number, "the client stopped waiting");
+        let since_upload = self.body.time_since_upload();
+        self.progress.note_departure(since_upload);
         if let Some(exchange) = self.exchange.get() {
-            exchange.note_departure(self.body.time_since_upload());
+            exchange.note_departure(since_upload);
         }
     }
 }

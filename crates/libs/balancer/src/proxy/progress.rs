@@ -22,12 +22,17 @@ use crate::target::{Target, TargetHandle};
 /// with its instance, as watches and pooled connections do in every deployment.
 pub const EARLY_BREAK_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// A client that gives up after waiting this long may have met its timeout. One that leaves sooner
+/// has merely cancelled its request, as clients with hedged requests do.
+pub const PATIENCE_MIN: Duration = Duration::from_millis(500);
+
 pub(super) struct Progress {
     /// Identifies the request in the debug log. It is `None` while that log is off.
     pub number: Option<u64>,
     tally: RefCell<Option<Arc<Tally>>>,
     /// The latest attempt to get a response from an instance.
     wait: Cell<Option<Wait>>,
+    has_client_left: Cell<bool>,
 }
 
 struct Wait {
@@ -44,6 +49,7 @@ impl Progress {
             number: is_logged.then(|| NEXT_NUMBER.fetch_add(1, Relaxed)),
             tally: RefCell::new(None),
             wait: Cell::new(None),
+            has_client_left: Cell::new(false),
         }
     }
 
@@ -51,6 +57,11 @@ impl Progress {
     #[inline]
     pub fn count_in(&self, tally: Arc<Tally>) {
         self.tally.replace(Some(tally));
+    }
+
+    /// True if the request has a tally, and has not been counted yet.
+    pub fn awaits_counting(&self) -> bool {
+        self.tally.borrow().is_some()
     }
 
     /// Records that the request is being sent to `target`.
@@ -110,6 +121,35 @@ impl Progress {
             Some(fault) => tally.count_failed(fault),
             None => tally.count_served(),
         }
+    }
+
+    /// Counts the request as abandoned if its client has waited long for an instance. Otherwise the
+    /// request is counted when it ends, because the client may have closed only its sending side.
+    ///
+    /// `since_upload` is the time since the request's body was complete, if it has one.
+    #[cold]
+    pub fn note_departure(&self, since_upload: Option<Duration>) {
+        // The wait ends when the client closes its sending side, however late it disconnects.
+        let had_left = self.has_client_left.replace(true);
+        if had_left {
+            return;
+        }
+        let Some(wait) = self.wait.take() else {
+            return;
+        };
+        let since_sending = now().saturating_sub(wait.since);
+        let waited = since_sending.min(since_upload.unwrap_or(Duration::MAX));
+        tracing::debug!(request = self.number, ?waited, "the client stopped waiting");
+        if waited >= PATIENCE_MIN
+            && let Some(tally) = self.tally.take()
+        {
+            let text = format!(
+                "a client gave up after waiting {waited:.1?} for the instance at {}",
+                wait.instance.address()
+            );
+            tally.count_abandoned(Fault::new(FaultKind::TimedOut, text));
+        }
+        self.wait.set(Some(wait));
     }
 
     fn fault_of_status(&self, status: StatusCode) -> Fault {

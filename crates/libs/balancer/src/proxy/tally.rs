@@ -4,6 +4,9 @@
 //! response, or if that response reports a server error. The counters of an instance count
 //! attempts. A `Tally` counts each request once, after all of its retries, and also counts the
 //! requests that reach no instance.
+//!
+//! A request is *abandoned* if its client gives up waiting. That may be a cancelled long poll, so
+//! abandoned requests count as failed only while nothing else is served.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,6 +15,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use hyper::StatusCode;
 pub use tribune_balancer_core::fault::FaultKind;
 
+/// Abandoned requests have failed once there are this many without a served request among them.
+const ABANDONED_IN_A_ROW_MIN: u64 = 3;
+
 /// Counts the requests or TCP connections of one route or service.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -19,6 +25,16 @@ pub struct Tally {
     /// How often `take` has been called.
     sample_number: AtomicU64,
     failed: Mutex<Failed>,
+    abandoned: Mutex<Abandoned>,
+}
+
+#[derive(Debug, Default)]
+struct Abandoned {
+    /// The number since the last sample.
+    count: u64,
+    /// The number since the last sample that had a served request.
+    in_a_row: u64,
+    last: Option<Fault>,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +67,13 @@ impl Tally {
         failed.last = Some(fault);
     }
 
+    pub(super) fn count_abandoned(&self, fault: Fault) {
+        let mut abandoned = self.abandoned();
+        abandoned.count += 1;
+        abandoned.in_a_row += 1;
+        abandoned.last = Some(fault);
+    }
+
     /// Identifies the sample that the next `take` will return.
     #[inline]
     pub(super) fn sample_number(&self) -> u64 {
@@ -60,9 +83,22 @@ impl Tally {
     /// Returns what has been counted since the previous call, or `None` if nothing has.
     pub fn take(&self) -> Option<Traffic> {
         self.sample_number.fetch_add(1, Relaxed);
-        let failed = std::mem::take(&mut *self.failed());
+        let mut failed = std::mem::take(&mut *self.failed());
         let begun = self.served.swap(0, Relaxed);
-        let served = begun.saturating_sub(failed.late_count);
+        let mut served = begun.saturating_sub(failed.late_count);
+
+        let mut abandoned = self.abandoned();
+        let abandoned_count = std::mem::take(&mut abandoned.count);
+        let abandoned_fault = abandoned.last.take();
+        if served > 0 {
+            abandoned.in_a_row = 0;
+        }
+        if abandoned.in_a_row >= ABANDONED_IN_A_ROW_MIN {
+            failed.count += abandoned_count;
+            failed.last = failed.last.or(abandoned_fault);
+        } else {
+            served += abandoned_count;
+        }
         (served > 0 || failed.count > 0).then_some(Traffic {
             served,
             failed: failed.count,
@@ -72,6 +108,12 @@ impl Tally {
 
     fn failed(&self) -> MutexGuard<'_, Failed> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn abandoned(&self) -> MutexGuard<'_, Abandoned> {
+        self.abandoned
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,5 +155,24 @@ impl Fault {
     pub(super) fn grpc_unavailable() -> Fault {
         let text = "the response had the gRPC status UNAVAILABLE";
         Fault::new(FaultKind::Other, text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abandoned_requests_fail_only_while_nothing_is_served() {
+        let tally = Tally::default();
+        let failures_with = |served: u64| {
+            tally.count_abandoned(Fault::new(FaultKind::TimedOut, "a client gave up"));
+            for _ in 0..served {
+                tally.count_served();
+            }
+            tally.take().unwrap().failed
+        };
+        let failures = [1, 1, 1, 0, 0, 0, 0, 1, 0].map(failures_with);
+        assert_eq!(failures, [0, 0, 0, 0, 0, 1, 1, 0, 0]);
     }
 }

@@ -14,16 +14,13 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use tribune_balancer::proxy::{EARLY_BREAK_TIME_MAX, Failure, Fault, FaultKind};
+use tribune_balancer::proxy::{EARLY_BREAK_TIME_MAX, Failure, Fault, FaultKind, PATIENCE_MIN};
 use tribune_state::mesh_traffic::FailureCause;
 
 use crate::traffic::call_tally::CallTally;
 use crate::traffic::counters::{Counters, SentCounters};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// A client that gives up after waiting this long may have met a timeout. One that leaves sooner
-/// has merely cancelled its request, as clients with hedged requests do.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
 
 /// Tracks whether one call through this proxy has succeeded or failed, so that the result is added
 /// to the traffic statistics only once.

@@ -85,6 +85,24 @@ fn give_up_after(world: &World, patience: Duration) {
 }
 
 #[test]
+fn a_route_fails_if_all_of_its_clients_give_up() {
+    let world = World::start(LoadBalancer::default(), &[hangs]);
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| give_up_after(&world, Duration::from_secs(2)));
+        }
+    });
+    let fault = loop {
+        if let Some(fault) = next_traffic(&world).last_fault {
+            break fault;
+        }
+    };
+    assert_eq!(fault.kind, FaultKind::TimedOut);
+    let address = world.addresses[0].to_string();
+    assert!(fault.text.contains(&address), "{}", fault.text);
+}
+
+#[test]
 fn a_tcp_connection_without_a_reply_has_not_failed() {
     fn answers_once(_: usize, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
