@@ -55,7 +55,7 @@ use self::http::Worker;
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
 use self::limiter::{ConnectionLimiter, Permit};
-pub use self::progress::{EARLY_BREAK_TIME_MAX, PATIENCE_MIN};
+pub use self::progress::PATIENCE_MIN;
 pub use self::refusal::{Failure, Refusal};
 pub use self::reply::Reply;
 use self::router::{Addresses, Arrival, ConnectionHandler};

@@ -20,7 +20,7 @@ use crate::target::{Target, TargetHandle};
 
 /// A stream that breaks off within this time has failed. One that has lasted longer may simply end
 /// with its instance, as watches and pooled connections do in every deployment.
-pub const EARLY_BREAK_TIME_MAX: Duration = Duration::from_secs(2);
+const EARLY_BREAK_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A client that gives up after waiting this long may have met its timeout. One that leaves sooner
 /// has merely cancelled its request, as clients with hedged requests do.
@@ -185,6 +185,17 @@ pub struct ServedResponse {
 }
 
 impl ServedResponse {
+    /// Counts a TCP connection that has just reached its instance. It is treated like a stream.
+    pub(super) fn of_connection(tally: Arc<Tally>) -> ServedResponse {
+        tally.count_served();
+        ServedResponse {
+            sample_number: tally.sample_number(),
+            tally,
+            requested_at: now(),
+            has_length: false,
+        }
+    }
+
     /// Counts a response that has ended with `fault`, unless it was a stream that had been working.
     #[cold]
     pub fn note_fault(&self, fault: Fault) {

@@ -6,6 +6,7 @@
 //! A handler may supply an `Exchange`, an observer that is told what happens to the connection.
 //! HTTP requests use the same interface, so the outcome is reported as an HTTP status.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,24 +18,26 @@ use tokio::time::timeout;
 
 use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
+use super::progress::ServedResponse;
 use super::refusal::{Failure, Refusal};
 use super::router::handler::Destination;
 use super::router::metered::MeteredClient;
 use super::router::{Addresses, Exchange, Forward, TcpHandler};
 use super::rules::Rules;
 use super::services::Service;
-use super::tally::{Fault, Tally};
+use super::tally::{Fault, FaultKind, Tally};
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
 use super::watched_reads::WatchedReads;
 use super::{services, tunnel};
 use crate::selection::Request;
-use crate::target::{OpenRequest, RequestResult};
+use crate::target::{OpenRequest, RequestResult, TargetHandle};
 
 /// Limits how long the orderly shutdown of a denied client's connection may take.
 const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 struct ConnectedInstance {
     stream: InstanceStream,
+    target: TargetHandle,
     /// The instance counts as busy with this connection until this is dropped.
     open: OpenRequest,
 }
@@ -68,7 +71,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
             exchange,
         );
         let connected = connecting.await;
-        count(tally.as_deref(), connected.as_ref().err());
+        let served = count(tally, connected.as_ref().err());
         let instance = match connected {
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
@@ -77,7 +80,7 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
         // connection does not keep the watch running after a reload has removed the service.
         drop(backend);
         drop(dialer);
-        carry(client, instance, exchange).await;
+        carry(client, instance, exchange, served).await;
     };
     tokio::select! {
         biased;
@@ -94,7 +97,7 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     };
     let dialer = rules.dialer();
     let connected = connect(&rules, &service, &dialer, client_ip, None).await;
-    count(service.tally.as_deref(), connected.as_ref().err());
+    let served = count(service.tally.clone(), connected.as_ref().err());
     let Ok(instance) = connected else {
         return;
     };
@@ -103,22 +106,27 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     drop(rules);
     drop(service);
     drop(dialer);
-    carry(client, instance, None).await;
+    carry(client, instance, None, served).await;
 }
 
-/// Counts a connection that has reached an instance, or has ended with `refusal`.
-fn count(tally: Option<&Tally>, refusal: Option<&Refusal>) {
-    let Some(tally) = tally else {
-        return;
-    };
-    match refusal.and_then(Refusal::fault) {
-        Some(fault) => tally.count_failed(fault),
-        None => tally.count_served(),
+/// Counts a connection that has reached an instance, or has ended with `refusal`. The result lets a
+/// connection that was counted as served fail after all.
+fn count(tally: Option<Arc<Tally>>, refusal: Option<&Refusal>) -> Option<ServedResponse> {
+    let tally = tally?;
+    if let Some(fault) = refusal.and_then(Refusal::fault) {
+        tally.count_failed(fault);
+        return None;
     }
+    Some(ServedResponse::of_connection(tally))
 }
 
 /// Copies bytes between a client and its instance, until the connection ends.
-async fn carry(client: ClientStream, instance: ConnectedInstance, exchange: Option<&dyn Exchange>) {
+async fn carry(
+    client: ClientStream,
+    instance: ConnectedInstance,
+    exchange: Option<&dyn Exchange>,
+    served: Option<ServedResponse>,
+) {
     if let Some(exchange) = exchange {
         exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
     }
@@ -127,11 +135,28 @@ async fn carry(client: ClientStream, instance: ConnectedInstance, exchange: Opti
     let client_probe = socket_of(&client).probe();
     let instance_probe = instance_probe(&instance.stream);
 
-    // An instance can reject a connection after the TLS handshake, which only the first read shows.
-    let mut awaits_first_read = exchange;
+    // A client that leaves without sending anything has only tested the port, so it does not matter
+    // how the instance ends that connection.
+    let is_port_test = Cell::new(None);
+    let client = WatchedReads::new(client, |result| {
+        if is_port_test.get().is_none() {
+            is_port_test.set(Some(!matches!(result, Ok(1..))));
+        }
+    });
+    // An instance can reject a connection after it has accepted it, which only the first read shows.
+    let mut awaits_first_read = true;
     let instance_stream = WatchedReads::new(instance.stream, |result| {
-        if let Some(exchange) = awaits_first_read.take() {
+        if !std::mem::take(&mut awaits_first_read) {
+            return;
+        }
+        if let Some(exchange) = exchange {
             exchange.note_acceptance(result.is_ok());
+        }
+        if result.is_err()
+            && is_port_test.get() != Some(true)
+            && let Some(served) = &served
+        {
+            served.note_fault(fault_of_rejection(&instance.target));
         }
     });
     let client = MeteredClient {
@@ -140,6 +165,12 @@ async fn carry(client: ClientStream, instance: ConnectedInstance, exchange: Opti
     };
     tunnel::carry((client, client_probe), (instance_stream, instance_probe)).await;
     drop(instance.open);
+}
+
+fn fault_of_rejection(target: &TargetHandle) -> Fault {
+    let address = target.address();
+    let text = format!("the instance at {address} reset the connection before its first byte");
+    Fault::new(FaultKind::ConnectionLost, text)
 }
 
 /// Closes a connection that the handler has rejected. The close is orderly and not a reset, so that
@@ -205,6 +236,7 @@ async fn connect(
                 );
                 return Ok(ConnectedInstance {
                     stream: instance,
+                    target: target.handle(),
                     open,
                 });
             }

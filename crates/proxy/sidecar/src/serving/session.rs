@@ -643,8 +643,7 @@ impl Exchange for OpenExchange {
             self.outcome.finish();
         } else {
             // The connection was closed before its first byte, which counts as an error.
-            self.outcome
-                .reject(&self.connection.counters, self.began.elapsed());
+            self.outcome.reject(&self.connection.counters);
         }
     }
 

@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
-use tribune_balancer::proxy::{EARLY_BREAK_TIME_MAX, Failure, Fault, FaultKind, PATIENCE_MIN};
+use tribune_balancer::proxy::{Failure, PATIENCE_MIN};
 use tribune_state::mesh_traffic::FailureCause;
 
-use crate::traffic::call_tally::CallTally;
 use crate::traffic::counters::{Counters, SentCounters};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -108,26 +107,12 @@ impl CallOutcome {
     /// normally reports the same failure to the cluster's leader. The leader adds the caller's
     /// unanswered calls to the destination's errors, but not the caller's error responses, so the
     /// failure counts only once.
-    ///
-    /// In the destination's proxy, this records that the application has reset the connection.
-    /// `age` is the time since the connection was opened.
-    pub fn reject(&self, counters: &Counters, age: Duration) {
-        let count_in = |calls: &CallTally, error: &str| {
-            if age <= EARLY_BREAK_TIME_MAX {
-                let fault = Fault::new(FaultKind::ConnectionLost, error);
-                calls.tally.count_failed_late(fault);
-            }
-        };
+    pub fn reject(&self, counters: &Counters) {
         // `sent_counters` is already `None` if `fail` or `count_error` has counted this call. The
         // same call is therefore never counted as an error twice.
         if let Some(sent) = self.sent_counters.take() {
             sent.add_rejection();
             counters.add_error();
-            let error = "the other end closed the connection before its first byte";
-            count_in(&sent.outcomes, error);
-        } else if self.is_for_application {
-            let error = "the application reset the connection before its first byte";
-            count_in(&counters.outcomes, error);
         }
     }
 
@@ -218,24 +203,6 @@ mod tests {
         broken.fail(&incoming.counters, Failure::Broken, true);
         let report = incoming.report(1, "web").unwrap();
         assert_eq!((report.calls.errors, report.late_errors), (3, 2));
-    }
-
-    #[test]
-    fn a_destination_names_its_application_if_that_resets_a_connection() {
-        let counters = Counters::default();
-        counters.outcomes.tally.count_served();
-        CallOutcome::new(None, true).reject(&counters, Duration::ZERO);
-        let traffic = counters.outcomes.tally.take().unwrap();
-        assert_eq!((traffic.served, traffic.failed), (0, 1));
-        let error = traffic.last_fault.unwrap().text;
-        assert!(error.starts_with("the application reset"), "{error}");
-    }
-
-    #[test]
-    fn a_long_one_way_connection_that_ends_with_its_application_has_not_failed() {
-        let counters = Counters::default();
-        CallOutcome::new(None, true).reject(&counters, Duration::from_secs(60));
-        assert_eq!(counters.outcomes.tally.take(), None);
     }
 
     #[test]

@@ -148,6 +148,31 @@ fn an_instance_without_tls_is_said_not_to_speak_it() {
 }
 
 #[test]
+fn a_tcp_connection_fails_if_its_instance_resets_it_unless_it_only_tests_the_port() {
+    fn resets(_: usize, mut stream: TcpStream) {
+        let _ = stream.read(&mut [0]);
+        let socket = tokio::net::TcpSocket::from_std_stream(stream);
+        socket.set_zero_linger().unwrap();
+    }
+    let settings = LoadBalancer {
+        protocol: Protocol::Tcp,
+        ..LoadBalancer::default()
+    };
+    let world = World::start(settings, &[resets]);
+    let cases = [(&b""[..], None), (b"PING", Some(FaultKind::ConnectionLost))];
+    for (request, expected) in cases {
+        let mut stream = world.connect();
+        stream.write_all(request).unwrap();
+        let _ = stream.shutdown(std::net::Shutdown::Write);
+        let _ = stream.read_to_end(&mut Vec::new());
+
+        let traffic = next_traffic(&world);
+        assert_eq!(traffic.served + traffic.failed, 1);
+        assert_eq!(traffic.last_fault.map(|fault| fault.kind), expected);
+    }
+}
+
+#[test]
 fn a_cancelled_long_poll_has_not_failed() {
     fn answers_only_posts(_: usize, stream: TcpStream) {
         let mut stream = BufReader::new(stream);
