@@ -21,6 +21,7 @@ pub mod feed_request;
 pub mod filter;
 pub mod front_doors;
 pub mod lookup;
+pub mod lookup_outcomes;
 pub mod meta;
 pub mod options;
 pub mod outcome_reports;

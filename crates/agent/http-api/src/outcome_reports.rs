@@ -6,9 +6,10 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, OutcomeReport, ReportOrder, Signal, SignalOutcome};
-use tribune_outcomes::{REPORT_BYTES_MAX, Report, Reporter};
+use tribune_outcomes::{REPORT_BYTES_MAX, REPORT_INTERVAL, Report, Reporter, SAMPLE_INTERVAL};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_state::Caller;
 
@@ -30,7 +31,41 @@ pub async fn report_own(api: &Api) {
     let reporter = own_reporter(api);
     let had_leader = AtomicBool::new(true);
     let send = |report| Box::pin(send_if_current(api, &had_leader, report)) as _;
-    keep_reporting(&api.monitoring.outcomes, &reporter, &send).await;
+    tokio::join!(
+        keep_reporting(&api.monitoring.outcomes, &reporter, &send),
+        keep_asking_about_names(api)
+    );
+}
+
+/// Asks a server which of the names that this agent cannot resolve have never existed.
+async fn keep_asking_about_names(api: &Api) {
+    let outcomes = &api.monitoring.outcomes;
+    loop {
+        sleep(SAMPLE_INTERVAL).await;
+        let names = outcomes.names_to_ask_about();
+        if names.is_empty() || !api.cluster.contact().known_leader {
+            continue;
+        }
+        // Without an answer, the names are reported, so that no missing service goes unnoticed.
+        let answer = timeout(REPORT_INTERVAL, never_seen(api, &names)).await;
+        outcomes.record_never_seen(&names, &answer.unwrap_or_default());
+    }
+}
+
+/// Returns the names that a server has never seen. It answers only for services that the caller may
+/// read, and either of the agent's two tokens may be the one with that permission.
+async fn never_seen(api: &Api, names: &[String]) -> Vec<String> {
+    let access = &api.security.access;
+    let mut callers = vec![access.dns_token(), access.agent_token()];
+    callers.dedup();
+    let mut never_seen = Vec::new();
+    for caller in callers {
+        let call = ServerCall::NeverSeenServices(names.to_vec());
+        if let Ok(CallOutcome::NeverSeenServices(found)) = api.cluster.call(call, caller).await {
+            never_seen.extend(found);
+        }
+    }
+    never_seen
 }
 
 /// Tells the leader that this agent is stopping, so that it does not count as silent. Call this

@@ -1045,8 +1045,8 @@ components:
         Part:
           type: string
           description: >-
-            The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-access`,
-            `api-connections`, `route`, `mesh-calls` or `consul-agent`. Or the background job:
+            The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-lookups`,
+            `api-access`, `api-connections`, `route`, `mesh-calls` or `consul-agent`. Or the job:
             `listener`, `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`,
             `reload`, `certificate`, `balancer-updates`, `proxy-updates`, `file-sync` or `watch`.
             Later versions may add parts.

@@ -78,6 +78,8 @@ pub enum Part {
     DnsForwarding,
     /// Requests to the HTTP API.
     HttpApi,
+    /// Requests to the HTTP API for the instances of one service. They fail if they find none.
+    ApiLookups,
     /// Requests to the HTTP API that access control refuses. Only failures are counted, so that one
     /// refused program is noticed among many that work.
     ApiAccess,
@@ -135,6 +137,11 @@ pub enum Part {
 }
 
 impl Part {
+    /// True if the part looks up whatever service name a client sends.
+    pub fn is_lookup(self) -> bool {
+        matches!(self, Part::Dns | Part::ApiLookups)
+    }
+
     /// True if the part runs a background job. A job's last outcome stands until its next attempt,
     /// whereas a failed request is forgotten after a while.
     pub fn is_job(self) -> bool {
@@ -142,6 +149,7 @@ impl Part {
             Part::Dns
             | Part::DnsForwarding
             | Part::HttpApi
+            | Part::ApiLookups
             | Part::ApiAccess
             | Part::ApiConnections
             | Part::Route

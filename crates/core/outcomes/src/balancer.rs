@@ -75,6 +75,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_certificate_that_expires_first_is_the_most_urgent() {
+        let json = r#"[{"Name": "missing"},
+            {"Name": "later", "Expires": "2027-03-01T00:00:00Z"},
+            {"Name": "sooner", "Expires": "2027-02-01T00:00:00Z"}]"#;
+        let mut troubles: Vec<CertificateTrouble> = serde_json::from_str(json).unwrap();
+        troubles.sort_by_key(CertificateTrouble::urgency);
+        let names: Vec<_> = troubles.iter().map(|trouble| &*trouble.name).collect();
+        assert_eq!(names, ["sooner", "later", "missing"]);
+    }
+
+    #[test]
     fn many_refused_tags_do_not_push_out_a_certificate() {
         let refusal = |number| (format!("service-{number}"), "x".repeat(800));
         let mut state = BalancerState {

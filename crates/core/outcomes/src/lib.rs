@@ -34,6 +34,7 @@ pub mod separate_balancer;
 mod server_notes;
 mod service_observations;
 mod streak;
+mod unresolved_names;
 
 pub use self::activity::{Activity, ISSUED_CERTIFICATE, Part};
 pub use self::board::{Board, KnownReport};
@@ -46,3 +47,4 @@ pub use self::report::{
 pub use self::schedule::{Delivery, REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
 pub use self::server_notes::{Repair, ServerNotes};
 pub use self::service_observations::{ServiceObservations, StaleInstance};
+pub use self::unresolved_names::{ASKED_NAMES_MAX, UnresolvedNames};

@@ -12,7 +12,7 @@ use crate::server_notes::ServerNotes;
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
-/// The most names in one report that DNS has never resolved. Clients can invent any number of them.
+/// The most names in one report that the agent has never resolved. Clients can invent any number of them.
 const UNRESOLVED_NAMES_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,11 +184,12 @@ impl ActivityReport {
         self.failing.is_some()
     }
 
-    /// True for DNS lookups of a name that has never had an instance, as far as the agent knows.
+    /// True for the lookups of a name that has never had an instance, as far as the agent knows.
     /// Only the servers can tell whether that is a problem, and it usually is not.
     pub fn is_unresolved_name(&self) -> bool {
         let last = self.last_failure.as_ref();
-        self.activity.part == Part::Dns
+        self.activity.part.is_lookup()
+            && self.activity.datacenter.is_empty()
             && !self.has_succeeded
             && last.is_some_and(|last| last.failure.cause == Cause::NoInstance)
     }

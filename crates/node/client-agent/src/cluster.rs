@@ -195,6 +195,7 @@ fn request_kind(call: &ServerCall) -> RequestKind {
         | ServerCall::NameConflicts
         | ServerCall::Diagnose(_)
         | ServerCall::Activities(_)
+        | ServerCall::NeverSeenServices(_)
         | ServerCall::Mode(None)
         | ServerCall::Replication
         | ServerCall::ClusterTrend

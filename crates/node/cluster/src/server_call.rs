@@ -112,6 +112,9 @@ pub enum ServerCall {
     ExecuteForProxy(Box<Execute>),
     /// Asks for the reports of outcomes that the server knows. This call needs no leader.
     Activities(Audience),
+    /// Asks which of these services the server has never seen in the catalog. The answer leaves out
+    /// the services that the caller may not read.
+    NeverSeenServices(Vec<String>),
 }
 
 /// The result of a `ServerCall`.
@@ -162,6 +165,7 @@ pub enum CallOutcome {
     Mode(Box<ModeReport>),
     /// The answer to `ServerCall::Activities`, as the JSON of an `ActivityList`.
     Activities(Bytes),
+    NeverSeenServices(Vec<String>),
 }
 
 /// A call about the rows that datacenters copy from each other.

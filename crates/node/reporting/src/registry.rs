@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_outcomes::balancer::BalancerState;
-use tribune_outcomes::{Activity, ActivityReport, Report, Reporter};
+use tribune_outcomes::{Activity, ActivityReport, Report, Reporter, UnresolvedNames};
 use tribune_sorted::SortedMap;
 
 use crate::tracker::Tracker;
@@ -21,6 +21,7 @@ struct Registry {
     started_at: Instant,
     trackers: SortedMap<Activity, Tracker>,
     balancers: SortedMap<String, BalancerState>,
+    unresolved_names: UnresolvedNames,
     are_reports_refused: bool,
 }
 
@@ -30,6 +31,7 @@ impl Default for Registry {
             started_at: Instant::now(),
             trackers: SortedMap::new(),
             balancers: SortedMap::new(),
+            unresolved_names: UnresolvedNames::default(),
             are_reports_refused: false,
         }
     }
@@ -79,8 +81,24 @@ impl Outcomes {
 
     /// Returns what the servers need to know, up to the last sample.
     pub fn report(&self, reporter: Reporter) -> Report {
-        let balancers = self.registry().balancers.values().cloned().collect();
-        Report::new(reporter, self.activities(), balancers)
+        let mut activities = self.activities();
+        let mut registry = self.registry();
+        registry.unresolved_names.filter(&mut activities);
+        let balancers = registry.balancers.values().cloned().collect();
+        Report::new(reporter, activities, balancers)
+    }
+
+    /// Returns the unresolved names that the agent should ask a server about now.
+    pub fn names_to_ask_about(&self) -> Vec<String> {
+        let now = self.now();
+        self.registry().unresolved_names.due(now)
+    }
+
+    /// Records which of the `asked` names the server has never seen. The others are then reported.
+    pub fn record_never_seen(&self, asked: &[String], never_seen: &[String]) {
+        let now = self.now();
+        let names = &mut self.registry().unresolved_names;
+        names.record_answer(now, asked, never_seen);
     }
 
     /// True if the last report that got an answer was refused, as older servers do.

@@ -32,6 +32,7 @@ use tribune_http_server::params::Params;
 use tribune_local_services::Local;
 use tribune_mesh_control::{MeshControl, MeshMemory, MeshSettings};
 use tribune_mesh_control_core::AgentFacts;
+use tribune_reporting::TrackerTable;
 use tribune_send_sync::SendSync;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::filter::FilterError;
@@ -87,6 +88,8 @@ pub(crate) struct Router {
     pub mux: Mux,
     pub requests: HttpMetrics,
     pub outcomes: RequestOutcomes,
+    /// Counts the lookups of each service that has had an empty one. See `lookup_outcomes`.
+    pub lookups: TrackerTable<String>,
     /// The tasks that read and discard the rest of the bodies of refused requests.
     pub lingering: TaskTracker,
 }
@@ -124,6 +127,7 @@ impl Api {
         let requests =
             HttpMetrics::new(monitoring.telemetry.registry(), &config.node.name, patterns);
         let outcomes = RequestOutcomes::new(&monitoring.outcomes, routes);
+        let lookups = TrackerTable::new(&monitoring.outcomes);
         Api {
             response_headers: response_headers(&config),
             config,
@@ -136,6 +140,7 @@ impl Api {
             lifecycle,
             long_work,
             router: Arc::new(Router {
+                lookups,
                 routes,
                 mux,
                 requests,

@@ -24,7 +24,7 @@ use tribune_http_api::error::ANSWERS_BUSY;
 use tribune_http_api::filter::filter;
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, convert, options};
+use tribune_http_api::{Api, Call, HttpError, convert, lookup_outcomes, options};
 use tribune_http_server::Reply;
 use tribune_http_server::encode::{encode, encode_with, plain_form};
 use tribune_http_server::memory::Transfer;
@@ -349,6 +349,17 @@ impl<'a, T: Default> Read<'a, T> {
         T: AsRef<[R]>,
     {
         let shared = ask(self.api, &self.query, &self.options).await?;
+        if let Some(service) = whole_service(&self.query) {
+            let is_empty = self.with_rows(&shared, |rows| rows.as_ref().is_empty());
+            // A blocking query may be waiting for a service that nobody needs at present.
+            let is_blocking = self.options.read.wait.is_some();
+            if !is_empty {
+                lookup_outcomes::count_found(self.api, service);
+            } else if !is_blocking {
+                Box::pin(lookup_outcomes::count_empty(self.api, self.call, service)).await;
+            }
+        }
+
         let slot = self.cache_slot(slot);
         let layout = self.api.layout(&self.call.params);
         // Collect the rows for encoding only if their JSON is not cached yet. Cached JSON is never
@@ -421,6 +432,16 @@ impl<'a, T: Default> Read<'a, T> {
         };
         self.cache_header.put(meta.put(reply), age_s)
     }
+}
+
+/// Returns the service whose instances `query` asks for, unless it selects only a part of them.
+fn whole_service(query: &CatalogQuery) -> Option<&str> {
+    let Catalog::Service(read) = &query.what else {
+        return None;
+    };
+    let is_narrowed =
+        !read.tags.is_empty() || !query.node_meta.is_empty() || query.filter.is_some();
+    (!is_narrowed && !read.connect).then_some(read.service.as_str())
 }
 
 /// Runs a catalog query.

@@ -89,6 +89,26 @@ async fn the_mistakes_of_a_client_are_no_failures() {
 }
 
 #[tokio::test]
+async fn an_empty_list_counts_only_if_a_program_has_asked_for_the_whole_service() {
+    let api = api("");
+    for (request, header) in [
+        ("GET /v1/health/service/web?tag=blue", None),
+        ("GET /v1/health/service/web?index=1&wait=1ms", None),
+        ("GET /v1/health/connect/web", None),
+        ("GET /v1/health/service/web", Some("x-tribune-interactive")),
+    ] {
+        assert_eq!(from_client(&api, request, header).await, 200, "{request}");
+    }
+    assert_eq!(failures(&api), [""; 0]);
+
+    from_client(&api, "GET /v1/health/service/web?passing", None).await;
+    from_client(&api, "GET /v1/catalog/service/db", None).await;
+    let expected =
+        "ApiLookups  NoInstance: a request from 127.0.0.1 got an empty list of instances";
+    assert_eq!(failures(&api), [expected; 2]);
+}
+
+#[tokio::test]
 async fn a_status_that_describes_health_is_no_failure() {
     let agent = Agent::start().await;
     let service = r#"{"Name":"web","Check":{"TTL":"10s"}}"#;

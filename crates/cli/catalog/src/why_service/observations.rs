@@ -41,6 +41,7 @@ fn requests_of(known: &KnownReport, row: &ActivityReport) -> Option<RecentReques
     let requests = match row.activity.part {
         Part::Dns if name.is_empty() => "DNS lookups".to_owned(),
         Part::Dns => format!("DNS lookups with {name}"),
+        Part::ApiLookups => "API lookups".to_owned(),
         Part::Route => format!("route {name}"),
         Part::MeshCalls if row.activity.is_inbound => format!("mesh calls arriving from {name}"),
         Part::MeshCalls => format!("mesh calls from {name}"),

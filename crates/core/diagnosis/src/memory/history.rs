@@ -145,6 +145,11 @@ impl History {
         self.services.last_node(&service.folded())
     }
 
+    /// True if the service was in the catalog at the last observation, or has been removed from it.
+    pub fn has_seen(&self, service: &ServiceName) -> bool {
+        self.services.has_seen(&service.folded())
+    }
+
     /// True if this or another server has seen the service leave the catalog.
     pub(crate) fn was_removed(&self, service: &ServiceName) -> bool {
         self.services.was_removed(&service.folded())

@@ -74,6 +74,10 @@ impl KnownServices {
         }
     }
 
+    pub fn has_seen(&self, service: &ServiceName) -> bool {
+        self.current.contains_key(service) || self.was_removed(service)
+    }
+
     pub fn was_removed(&self, service: &ServiceName) -> bool {
         self.removed.contains_key(service)
     }

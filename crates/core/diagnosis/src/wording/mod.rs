@@ -33,6 +33,7 @@ pub fn describe_requests(requests: &FailedRequests) -> String {
         Part::Dns => "DNS lookups",
         Part::DnsForwarding => "forwarded DNS questions",
         Part::HttpApi | Part::ApiAccess => "API requests",
+        Part::ApiLookups => "API lookups",
         Part::ApiConnections => "API connections",
         Part::Route => "balanced requests",
         Part::MeshCalls => "calls",

@@ -78,6 +78,9 @@ pub(super) fn summary(problem: &Problem) -> String {
         RequestsFailing if problem.part == Some(Part::Dns) => {
             format!("DNS lookups of {service} fail on {nodes}.")
         }
+        RequestsFailing if problem.part == Some(Part::ApiLookups) => {
+            format!("API lookups of {service} fail on {nodes}.")
+        }
         RequestsFailing => format!("Requests for {service} fail at a load balancer on {nodes}."),
         ServiceFailing if is_unavailable => format!("{service} has no healthy instance."),
         ServiceFailing => format!("{share} {} not pass.", verb("does", "do")),
@@ -134,7 +137,7 @@ fn of_agent(problem: &Problem) -> String {
     match problem.part.unwrap_or_default() {
         Part::Dns => format!("DNS lookups fail on {nodes}."),
         Part::DnsForwarding => format!("Forwarding DNS questions fails on {nodes}."),
-        Part::HttpApi => format!("Requests to the HTTP API fail on {nodes}."),
+        Part::HttpApi | Part::ApiLookups => format!("Requests to the HTTP API fail on {nodes}."),
         Part::ApiAccess => format!("Access control refuses requests on {nodes}."),
         Part::ApiConnections => format!("Some clients cannot connect to the HTTP API on {nodes}."),
         Part::Route => format!("Requests to the route {name} fail on {nodes}."),

@@ -212,12 +212,14 @@ fn failing_requests_make_planned_work_critical() {
 }
 
 #[test]
-fn a_service_is_missing_while_callers_ask_for_it_unless_dns_never_knew_it() {
+fn a_service_is_missing_while_callers_ask_for_it_unless_it_never_existed() {
     for (part, has_succeeded, total) in [
         (Part::Route, false, 1),
         (Part::MeshCalls, false, 1),
         (Part::Dns, true, 1),
         (Part::Dns, false, 0),
+        (Part::ApiLookups, true, 1),
+        (Part::ApiLookups, false, 0),
     ] {
         let mut world = World::formed();
         world
@@ -225,6 +227,16 @@ fn a_service_is_missing_while_callers_ask_for_it_unless_dns_never_knew_it() {
             .has_succeeded = has_succeeded;
         assert_eq!(world.ids(), ["service-missing/shop"][..total], "{part:?}");
     }
+}
+
+#[test]
+fn an_empty_list_from_the_api_is_no_problem_while_the_service_has_instances() {
+    let mut world = World::formed();
+    world.set_instance("n1", "shop", "passing");
+    world
+        .report("n2", Part::ApiLookups, "shop", Cause::NoInstance)
+        .has_succeeded = true;
+    world.expect(&[]);
 }
 
 #[test]

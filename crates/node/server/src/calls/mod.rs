@@ -168,6 +168,10 @@ pub(super) async fn call(
             let json = diagnosis::activities(server, audience, permissions.await?).await?;
             Ok(CallOutcome::Activities(json))
         }
+        ServerCall::NeverSeenServices(names) => {
+            let names = diagnosis::never_seen(server, names, &permissions.await?).await;
+            Ok(CallOutcome::NeverSeenServices(names))
+        }
         ServerCall::Mode(change) => mode::call(server, change, caller).await,
         ServerCall::ForceMode(change) => mode::force(server, change, caller).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,

@@ -45,6 +45,39 @@ fn a_failure_is_seen_through_every_agent_survives_a_new_leader_and_ends() {
 }
 
 #[test]
+fn a_removed_service_is_missing_for_an_api_client_and_an_invented_name_is_not_reported() {
+    let clients = Clients::start(1);
+    let client = clients.agents[0].http;
+    let dns = clients.commands[0].dns();
+    let server = clients.cluster.agents[0].http;
+    register_web(server, "", 80, "critical");
+    // Each server must have seen the service, because the client agent may ask any of them.
+    for agent in &clients.cluster.agents {
+        await_text(agent.http, "", "/v1/status/problems", "service-failing/web");
+    }
+    eventually(server, "", "PUT", "/v1/agent/service/deregister/web", "");
+
+    // The invented names fail first, so they would be reported no later than the real one.
+    let invented = move || {
+        drop(resolve(dns, "example.com.service.consul"));
+        drop(send(client, "", "GET", "/v1/health/service/typo", ""));
+    };
+    let lookups = move || {
+        invented();
+        drop(send(client, "", "GET", "/v1/health/service/web", ""));
+    };
+    with_steady_client(lookups, || {
+        await_text(server, "", "/v1/status/problems", "service-missing/web");
+        let observer = Observer::at(server, "");
+        assert_eq!(observer.failing("api-lookups").unwrap().len(), 1);
+        assert!(observer.failing("dns").unwrap().is_empty());
+
+        register_web(server, "", 80, "passing");
+        observer.await_recovery("api-lookups");
+    });
+}
+
+#[test]
 fn an_agent_without_servers_shows_its_own_failures() {
     let data = temp_dir();
     let server = AgentCommand::server(program_path(), &data.path().join("server"));

@@ -121,9 +121,12 @@ fn of_agent(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
 
 fn severity(failing: &FailingActivity<'_>) -> Severity {
     match failing.activity.part {
-        Part::Dns | Part::HttpApi | Part::Route | Part::MeshCalls | Part::ConsulAgent => {
-            failing.severity_of_requests()
-        }
+        Part::Dns
+        | Part::HttpApi
+        | Part::ApiLookups
+        | Part::Route
+        | Part::MeshCalls
+        | Part::ConsulAgent => failing.severity_of_requests(),
         // Without these jobs, the catalog is wrong or clients get no answer.
         Part::AntiEntropy | Part::Checks | Part::ServerConnection | Part::Listener => {
             Severity::Critical

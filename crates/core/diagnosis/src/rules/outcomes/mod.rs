@@ -4,7 +4,7 @@
 //! points to it, and a failure without a known cause is still a problem.
 //!
 //! Invariant: every current failure that a viewer may see leads to a finding, here or in the rules
-//! for clocks and proxies. The exceptions are lookups of names that never existed, denied calls,
+//! for clocks and proxies. The exceptions are empty answers that show no problem, denied calls,
 //! and refused reports of balancers, which are a caveat.
 
 pub(super) mod agents;

@@ -36,11 +36,11 @@ pub(in crate::rules) fn find(evidence: &Evidence<'_>) -> Vec<Finding> {
 /// True if the activity serves requests for one service.
 pub(super) fn is_for_service(failing: &FailingActivity<'_>) -> bool {
     let activity = failing.activity;
-    !activity.service.is_empty()
-        && matches!(activity.part, Part::Route | Part::Dns | Part::MeshCalls)
+    let is_proxied = matches!(activity.part, Part::Route | Part::MeshCalls);
+    !activity.service.is_empty() && (is_proxied || activity.part.is_lookup())
 }
 
-/// Returns `None` for the lookups of a name that never existed.
+/// Returns `None` for lookups whose empty answers show no problem.
 fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option<Finding> {
     let activity = failing.activity;
     let service = ServiceName::from(activity.service.as_str()).folded();
@@ -83,13 +83,18 @@ fn without_instance(
     service: ServiceName,
     evidence: &Evidence<'_>,
 ) -> Option<Finding> {
+    let part = failing.activity.part;
     if evidence.catalog.instances(&service).total > 0 {
+        // Deployment scripts poll the API until an instance passes, so the checks decide here.
+        if part == Part::ApiLookups {
+            return None;
+        }
         explain_by_catalog(&mut finding, failing, service, evidence);
         return Some(finding);
     }
     // Ignore lookups of names that never existed, which a search domain causes, for example.
     let has_existed = failing.has_succeeded || evidence.history.was_removed(&service);
-    if failing.activity.part == Part::Dns && !has_existed {
+    if part.is_lookup() && !has_existed {
         return None;
     }
     // Say that the service is missing only to a viewer who can see every node.

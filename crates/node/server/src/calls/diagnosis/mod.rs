@@ -29,9 +29,10 @@ use tribune_cluster::ClusterError;
 use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
 use tribune_diagnosis::{Audience, Terms, Viewer, diagnose, observe, visible_reports};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
-use tribune_outcomes::ActivityList;
+use tribune_outcomes::{ASKED_NAMES_MAX, ActivityList};
 use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
+use tribune_state::acl::Resource;
 
 use self::answers::Answers;
 use self::notes::Topic;
@@ -93,6 +94,21 @@ pub(super) async fn activities(
         list,
     )
     .await
+}
+
+/// Returns the services among `names` that the caller may read, and that this server has never seen.
+pub(super) async fn never_seen(
+    server: &Server,
+    mut names: Vec<String>,
+    permissions: &Permissions,
+) -> Vec<String> {
+    let history = diagnosis_state(server).memory.lock().await.history.clone();
+    names.truncate(ASKED_NAMES_MAX);
+    names.retain(|name| {
+        let is_readable = permissions.allows(Resource::Service.read(name));
+        is_readable && !history.has_seen(&name.as_str().into())
+    });
+    names
 }
 
 /// Returns, as JSON, what `build` makes of a fresh round. `cache` selects where the round keeps it.

@@ -34,10 +34,10 @@ const OUTCOMES: Group = Group {
         Problem {
             kind: "service-missing",
             severity: CriticalIf("at least half of the recent requests fail on one node"),
-            meaning: "Callers ask DNS, a load balancer or the mesh for a service that has no \
-                instance in the catalog. This happens when a crashed instance has been \
-                deregistered, or when a route has a misspelled name. DNS lookups count only if \
-                the service has existed before.",
+            meaning: "Callers ask DNS, the HTTP API, a load balancer or the mesh for a service \
+                that has no instance in the catalog. This happens when a crashed instance has \
+                been deregistered, or when a route has a misspelled name. Lookups by DNS or the \
+                API count only if the service has existed before.",
             action: "Start and register an instance. If the service is gone on purpose, remove \
                 the route, stop the caller, or mute the problem. It ends soon after the last \
                 request.",
