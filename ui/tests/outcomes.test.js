@@ -92,6 +92,30 @@ test('a missing service names the node that its last instance was on', async (t)
   }
 });
 
+test('the headline of a flapping check names its instance, if it has one', async (t) => {
+  const unsteady = await (await Agent.start('unsteady')).ready();
+  t.after(() => unsteady.kill());
+  for (const status of ['passing', 'critical', 'passing', 'critical', 'passing']) {
+    await unsteady.register('shop', { id: 'shop-2', status });
+    const Check = { Name: 'disk', Status: status };
+    await unsteady.put('catalog/register', { Node: 'n2', Address: '10.0.0.2', Check });
+  }
+  for (const [locale, ofInstance, ofNode] of [
+    [
+      'en-US',
+      'The check answers of shop-2 on n1 is flapping.',
+      'The check disk on n2 is flapping.',
+    ],
+    ['zh-CN', 'n1 上实例 shop-2 的检查 answers 正在抖动。', 'n2 上的检查 disk 正在抖动。'],
+  ]) {
+    const page = await open(browser, unsteady, 'dc1/', { locale });
+    t.after(() => page.release());
+    const headline = (id) => page.locator(`[data-id="check-flapping/${id}"] .what`).innerText();
+    assert.equal(await headline('service/shop'), ofInstance);
+    assert.equal(await headline('n2'), ofNode);
+  }
+});
+
 test('a service is not called "in DNS" while real lookups fail', async (t) => {
   const guarded = await (await Agent.start('guarded', { hcl: ACL })).ready();
   t.after(() => guarded.kill());

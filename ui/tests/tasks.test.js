@@ -221,7 +221,7 @@ test('a list follows changes, and keeps the focus, the text and the address', as
   await page.keyboard.press('Enter');
   await page.sees(/GET \/v1\/list\/services.*Nope.* → \d+/);
   await page.follow('Now');
-  await page.sees('The check answers on n1 is flapping.');
+  await page.sees('The check answers of live-c on n1 is flapping.');
 });
 
 test('the page of a service follows the feed on one connection', async (t) => {

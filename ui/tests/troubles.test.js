@@ -252,7 +252,7 @@ test('checks of services, sidecars and nodes, and planned work', (t) =>
         for (const status of ['passing', 'critical', 'passing', 'critical', 'passing'])
           await home.register('jumpy', { status });
       },
-      says: /The check answers on n1 is flapping/,
+      says: /The check answers of jumpy on n1 is flapping/,
       fix: () => home.put('catalog/deregister', { Node: 'n1' }),
     },
     {

@@ -101,7 +101,7 @@ function ofDatacenters({ Kind, Datacenter = '', Reason }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0, Nodes }) {
+function ofNodes({ Kind, Node = '', Service, ServiceID, Check = '', Total = 0, Nodes }) {
   const [name, href] = [bold(Node), nodeLink(Node)];
   switch (Kind) {
     case 'node-lost':
@@ -127,14 +127,15 @@ function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0, Nodes }) {
       return { what: rich('The catalog may be wrong about the node {name}.', { name }), href };
     case 'node-maintenance':
       return { what: rich('The node {name} is in maintenance.', { name }), href };
-    case 'check-flapping':
+    case 'check-flapping': {
+      const values = { name: bold(Check), id: bold(ServiceID ?? ''), node: user(Node) };
       return {
-        what: rich('The check {name} on {node} is flapping.', {
-          name: bold(Check),
-          node: user(Node),
-        }),
+        what: ServiceID
+          ? rich('The check {name} of {id} on {node} is flapping.', values)
+          : rich('The check {name} on {node} is flapping.', values),
         href: Service ? serviceLink(Service) : href,
       };
+    }
   }
 }
 

@@ -38,6 +38,7 @@ export default {
   'Find the token. Replace it, or register again with a valid one.':
     '请找到该令牌并更换，或用有效的令牌重新注册。',
   'The node {name} is in maintenance.': '节点 {name} 正在维护。',
+  'The check {name} of {id} on {node} is flapping.': '{node} 上实例 {id} 的检查 {name} 正在抖动。',
   'The check {name} on {node} is flapping.': '{node} 上的检查 {name} 正在抖动。',
   'Its status has changed at least four times in ten minutes.': '其状态在十分钟内至少变化了四次。',
   'Find out why it changes, or raise its failures_before_critical.':
