@@ -6,7 +6,6 @@ const locale = isChinese ? 'zh-CN' : 'en';
 document.documentElement.lang = locale;
 /** @type {Record<string, string>} */
 const translations = isChinese ? (await import('./zh/index.js')).default : {};
-export const loadCauseTranslations = () => import('./zh/causes/index.js');
 
 export function switchLanguage() {
   localStorage.setItem('language', isChinese ? 'en' : 'zh');

@@ -4,8 +4,6 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { test } from 'node:test';
 
 import { hunks, merge } from '../src/keys/diff.js';
-import { translate, valuesIn } from '../src/zh/causes/index.js';
-import chineseCauses from '../src/zh/causes/texts.js';
 import chinese from '../src/zh/index.js';
 
 function sourceCode() {
@@ -95,19 +93,6 @@ test('the UI words every kind, reason, cause and part that the program has', () 
   }
 });
 
-test('a text gives its values only to a template of its form', () => {
-  const template = '{reason}: {count} calls from {name} failed';
-  assert.deepEqual(valuesIn('slow: 3 calls from a failed b failed', template), {
-    reason: 'slow',
-    count: '3',
-    name: 'a failed b',
-  });
-  for (const text of ['slow: 3 of 4 calls from a failed', 'slow: 3 calls from a failed!', ''])
-    assert.equal(valuesIn(text, template), undefined, text);
-  assert.deepEqual(valuesIn('there', 'there{rest}'), { rest: '' });
-  assert.equal(valuesIn('it answers late again', 'it answers late'), undefined);
-});
-
 function programCode() {
   const crates = new URL('../../crates/', import.meta.url);
   return readdirSync(crates, { recursive: true })
@@ -117,23 +102,13 @@ function programCode() {
     .replace(/\\\n\s*/g, '');
 }
 
-test('each translation has the values of its cause, whose words the program still has', () => {
+test('the program still has each fixed text that the UI recognises', () => {
+  const source = readFileSync(new URL('../src/now/fixed-texts.js', import.meta.url), 'utf8');
+  const texts = [...source.matchAll(/case '(.*)':/g)].map(([, text]) => text);
+  assert(texts.length > 0);
   const code = programCode();
-  const names = (text) => text.match(/{\w+}/g)?.sort();
-  for (const [english, translation] of Object.entries(chineseCauses)) {
-    assert.deepEqual(names(translation), names(english), english);
-    // The program may put the subject before a phrase that several sentences share.
-    const phrases = english.split(/{\w+}|[:;,"]|\. |^it /).map((phrase) => phrase.trim());
-    const missing = phrases.filter((phrase) => !code.includes(phrase));
-    assert.deepEqual(missing, [], english);
-  }
-});
-
-test('the parts of a cause are translated, and what another program has said is not', () => {
-  const show = { value: String, unknown: String };
-  const english = 'n1: app: the check failed (exit status: 1): the node is down';
-  assert.equal(
-    [translate(english, show)].flat(Infinity).join(''),
-    'n1：app：检查失败（exit status: 1）: the node is down',
+  assert.deepEqual(
+    texts.filter((text) => !code.includes(`"${text}"`)),
+    [],
   );
 });

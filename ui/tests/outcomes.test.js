@@ -73,6 +73,38 @@ test('a cause is translated by its code, and stays English without a known one',
     assert.match(await textOf(id), /the moon is full[^]*Wait for the night\./);
 });
 
+test('errors without a code stay raw, and the fixed texts of the API are translated', async (t) => {
+  const page = await tab(t, 'missing', { locale: 'zh-CN' });
+  const diagnosis = await agent.get('status/problems');
+  const problem = (Code, more) => ({
+    ...diagnosis.Problems[0],
+    ID: Code,
+    Reason: { Code },
+    ...more,
+  });
+  const error = 'n1: the node is down';
+  const note = 'The proxy may have an old configuration: it is not connected to its agent.';
+  const codes = ['keys-refused', 'rollout-stopped', 'name-shared', 'copy-error', 'backup-error'];
+  const Problems = [
+    ...codes.map((code) => problem(code, { Kind: code, Error: error })),
+    problem('no-servers', { Kind: 'no-servers', Error: 'no server answers in time' }),
+    problem('proxy-note', { Kind: 'proxy-outdated', Output: note }),
+    problem('planned-work', { Output: 'Load balancers prefer other instances.' }),
+    problem('copy-behind', { Copies: { Names: ['mesh entries', 'app/'], Count: 2 } }),
+  ];
+  await page.route('**/v1/status/problems*', (route) =>
+    route.fulfill({ json: { ...diagnosis, Total: Problems.length, Problems } }),
+  );
+  await page.navigate('dc1/');
+  const entry = (id) => page.locator(`[data-id=${id}]`);
+  const rawTextOf = (id) => entry(id).locator('.output').innerText();
+  for (const code of codes) assert.equal(await rawTextOf(code), error, code);
+  assert.equal(await rawTextOf('no-servers'), 'no server answers in time');
+  assert.equal(await rawTextOf('proxy-note'), note);
+  assert.match(await entry('planned-work').innerText(), /负载均衡器会优先选择其他实例。/);
+  assert.match(await entry('copy-behind').innerText(), /网格配置条目.*app\//);
+});
+
 test('a missing service names the node that its last instance was on', async (t) => {
   await until('web fails', async () => (await agent.get('status/problems')).Total > 0);
   const diagnosis = await agent.get('status/problems');

@@ -74,7 +74,7 @@ async function assertTranslated(diagnosis) {
     const lines = chinesePage.locator(`[data-id="${ID}"] p.quiet`);
     await lines.first().waitFor();
     for (const line of await lines.evaluateAll(textsWithoutRawErrors)) {
-      const own = ID.startsWith('proxy-outdated') ? line : line.replace(Output, '');
+      const own = line.replace(Output, '');
       assert.doesNotMatch(own.replace(/`.*?`/g, ''), /([a-z]+ ){3}/, ID);
     }
   }

@@ -2,11 +2,12 @@
 import { html, useState } from '../lib.js';
 import { MANUAL } from '../manual.js';
 import { partName } from '../outcomes/causes.js';
+import { rawError } from '../outcomes/traffic.js';
 import { Copy, neutral, nodeAnchor, state } from '../parts/basics.js';
 import { Help } from '../parts/help.js';
 import { serviceLink } from '../route.js';
 import { clock, t, user } from '../text.js';
-import { errorOf, translatedOutput, useCauseTranslations } from './causes.js';
+import { copyName } from './fixed-texts.js';
 import { wordingOf } from './kinds.js';
 import { muteButton, muteNote } from './mute.js';
 import { nameList } from './names.js';
@@ -19,7 +20,6 @@ const CAUSE_CHARS_MAX = 1000;
 /** @param {{diagnosis: Diagnosis}} props */
 export function Problems({ diagnosis: { Problems: all, Total } }) {
   const [showsAll, setShowsAll] = useState(false);
-  useCauseTranslations();
   /** @type {Map<string, number>} */
   const counts = new Map();
   const shown = all.filter(({ Kind, Mute }) => {
@@ -71,7 +71,7 @@ function entry(problem) {
       <div>
         <p class="what">${what}</p>
         ${problem.Mute && muteNote(problem.Mute)}
-        ${[why, explained && errorOf(problem), calls].map(
+        ${[why, explained && rawError(problem.Error), calls].map(
           (line) =>
             line &&
             html`
@@ -132,7 +132,7 @@ function details(problem) {
     [t('Takes down'), !Service && Unavailable && nameList(Unavailable, serviceAnchor)],
     [t('Also affects'), Affected && nameList(Affected, serviceAnchor)],
     [ofCallers, Callers && nameList(Callers, serviceAnchor)],
-    [t('Affected copies'), Copies && nameList(Copies, (name) => translatedOutput(name, 60))],
+    [t('Affected copies'), Copies && nameList(Copies, copyName)],
   ];
   return html`
     <p class="effects">

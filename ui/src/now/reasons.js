@@ -1,9 +1,10 @@
 // The cause of a problem and the next step, in the reader's language. Both follow from the code of
 // its reason, and never from the server's English.
 import { observedCause } from '../outcomes/causes.js';
+import { rawError } from '../outcomes/traffic.js';
 import { callFailureText } from '../service/causes.js';
 import { clock, rich, t, user } from '../text.js';
-import { translatedCause, translatedOutput } from './causes.js';
+import { checkOutput, copyName } from './fixed-texts.js';
 import { nameList } from './names.js';
 import { evidence, machineOf, remedy } from './remedies.js';
 
@@ -261,7 +262,7 @@ function ofNodes(reason, problem) {
       return {
         why: reason.Releases?.map(({ Release, Nodes }, at) => [
           at > 0 && '; ',
-          translatedCause(Release),
+          user(Release),
           ': ',
           names(Nodes),
         ]),
@@ -283,7 +284,7 @@ function ofChecks({ Code }, { Kind, Node = '', ServiceID = '', Check = '', Outpu
     id: user(ServiceID),
     node: user(Node),
     check: user(Check),
-    output: translatedOutput(Output),
+    output: checkOutput(Output),
   };
   switch (Code) {
     case 'check-failing':
@@ -320,7 +321,7 @@ function ofChecks({ Code }, { Kind, Node = '', ServiceID = '', Check = '', Outpu
       return {
         why: rich('Instance {id} on node {node}: {output}', {
           ...values,
-          output: translatedCause(Output),
+          output: rawError(Output),
         }),
         next: t('Fix what the note of the proxy’s check reports.'),
       };
@@ -443,7 +444,7 @@ function ofDatacenters(reason, { Datacenter = '' }) {
 
 /** @param {ProblemReason} reason @param {View} name That of the source. @returns {Explained} */
 function differingRows({ Copies = [], Obstacle }, name) {
-  const counts = namedCounts(Copies, (copy) => translatedOutput(copy, 60));
+  const counts = namedCounts(Copies, copyName);
   const rows = Copies.length > 0 && rich('Rows that differ: {counts}.', { counts });
   const choose = t('See the rows, and choose which version to keep.');
   switch (Obstacle) {

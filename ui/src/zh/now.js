@@ -37,6 +37,10 @@ export default {
     '其 agent、服务或检查的某个令牌被拒绝，因此保留的是旧数据。',
   'Find the token. Replace it, or register again with a valid one.':
     '请找到该令牌并更换，或用有效的令牌重新注册。',
+  'The node is in maintenance, and no reason was given.': '此节点已启用维护模式，但未说明原因。',
+  'The service is in maintenance, and no reason was given.': '此服务已启用维护模式，但未说明原因。',
+  'Load balancers prefer other instances.': '负载均衡器会优先选择其他实例。',
+  'mesh entries': '网格配置条目',
   'The node {name} is in maintenance.': '节点 {name} 正在维护。',
   'The check {name} of {id} on {node} is flapping.': '{node} 上实例 {id} 的检查 {name} 正在抖动。',
   'The check {name} on {node} is flapping.': '{node} 上的检查 {name} 正在抖动。',
