@@ -1,8 +1,9 @@
 // Pages agree with each other, call only what is checked passing, and delete only what they showed.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 
-import { Agent, startDatacenters, until } from './agents.js';
+import { Agent, range, startDatacenters, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const [browser, [east, west]] = await Promise.all([launch(), startDatacenters(['east', 'west'])]);
@@ -163,6 +164,80 @@ test('checks that have not run yet are not failures in the search, the lists or 
   await tile.getByText('1 with failing checks').waitFor();
   await search.fill('new-2');
   await found.locator('.state.critical').first().waitFor();
+});
+
+/** An agent with more than a page of instances whose checks have not run yet. */
+async function startDeployment(t, serviceOf) {
+  const agent = await (await Agent.start('deploying')).ready();
+  t.after(() => agent.kill());
+  for (const n of range(60)) {
+    const instance = { Name: serviceOf(n), ID: `new-${n}`, Check: { TTL: '1h' } };
+    await agent.put('agent/service/register', instance);
+  }
+  const isRegistered = async () => (await agent.get('health/state/critical')).length === 60;
+  await until('the catalog has all checks', isRegistered);
+  return agent;
+}
+
+test('the tabs of a list neither count nor show as critical what has not run yet', async (t) => {
+  const agent = await startDeployment(t, (n) => `new-${n}`);
+  // The API lists these after the pending services, and they fill more than a page too.
+  for (const n of range(52)) await agent.register(`old-${n}`, { status: 'critical' });
+  const page = await open(browser, agent, 'dc1/services');
+  t.after(() => page.release());
+  const names = () => page.locator('td[data-title=name]').allInnerTexts();
+  const seesTabs = (...expected) =>
+    until(`the tabs are ${expected}`, async () => {
+      const tabs = await page.locator('.tabs a').allInnerTexts();
+      const shown = tabs.map((text) => text.replace(/\s+/g, ' ').trim());
+      assert.deepEqual(shown, expected);
+      return true;
+    });
+  const tabs = ['all 113', 'critical 52', 'warning 0', 'not run yet 60', 'not failing 1'];
+  const choose = (name) => page.locator('.tabs a', { hasText: name }).click();
+  async function downloadCsv() {
+    const [file] = await Promise.all([page.waitForEvent('download'), page.press('Download CSV')]);
+    return readFileSync(await file.path(), 'utf8');
+  }
+  await seesTabs(...tabs);
+  assert.match(await downloadCsv(), /"new-0","pending"[^]*"old-0","critical"/);
+
+  await choose('critical');
+  await page.sees('1 to 50 of 52');
+  const firstPage = await names();
+  await page.follow('Next');
+  await page.sees('51 to 52 of 52');
+  const failed = range(52).map((n) => `old-${n}`);
+  assert.deepEqual([...firstPage, ...(await names())].sort(), failed.sort());
+  assert.doesNotMatch(await downloadCsv(), /new-/);
+
+  await choose('not run yet');
+  await page.sees('1 to 50 of 60');
+  await seesTabs(...tabs);
+  await assertState(page.locator('tbody tr').first(), 'not run yet');
+  await page.resize(360);
+  await assertSound(page);
+  await agent.put('agent/check/fail/service:new-0?note=broken');
+  await seesTabs('all 113', 'critical 53', 'warning 0', 'not run yet 59', 'not failing 1');
+  await page.getByRole('searchbox', { name: 'Search' }).fill('new-');
+  await seesTabs('all 60', 'critical 1', 'warning 0', 'not run yet 59', 'not failing 0');
+
+  await agent.put('agent/check/register', { Name: 'disk', TTL: '1h' });
+  await page.navigate('dc1/nodes');
+  await seesTabs('all 2', 'critical 0', 'warning 0', 'not run yet 1', 'not failing 1');
+
+  // An older server cannot tell which rows are pending.
+  await page.route(/status=pending/, (route) => route.fulfill({ status: 501, body: 'too old' }));
+  await seesTabs('all 2', 'critical 1', 'warning 0', 'not failing 1');
+});
+
+test('the heading of a service counts what has not run yet on all its pages', async (t) => {
+  const agent = await startDeployment(t, () => 'large');
+  const page = await open(browser, agent, 'dc1/services/large');
+  t.after(() => page.release());
+  const summary = page.locator('.service-summary');
+  await assertState(summary, '60 not run yet');
+  assert.equal(await summary.locator('.critical').count(), 0);
 });
 
 test('a node turns green with its first check, and not while that is unknown', async (t) => {

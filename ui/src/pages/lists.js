@@ -16,6 +16,7 @@ import {
 } from '../parts/basics.js';
 import { checkedState, stateOf, useCheckCoverage } from '../parts/checked.js';
 import { downloadCsv } from '../parts/download.js';
+import { readRows, useHealthList } from '../parts/health-list.js';
 import {
   Field,
   Table,
@@ -27,14 +28,14 @@ import {
   statusTabs,
   sum,
 } from '../parts/table.js';
-import { param, query, serviceLink, settings } from '../route.js';
+import { param, serviceLink, settings } from '../route.js';
 import { number, relative, rich, t, user } from '../text.js';
 
-/** @returns {Column<{Status: Health, Problem: Check | null}>} */
+/** @returns {Column<{Status: Health, Problem: Check | null} & CheckCoverage>} */
 export const healthColumn = () => ({
   title: t('health'),
   cell: stateOf,
-  text: (row) => row.Status,
+  text: (row) => (row.IsPending ? 'pending' : row.Status),
 });
 
 /** @returns {Column<{Tags: string[]}>} */
@@ -117,8 +118,8 @@ export function KnownServices() {
  *   access control has emptied. */
 function ListPage({ list, title, example, columns, fold, adding, hidden }) {
   const wanted = { ...selection(), fold };
-  /** @type {Loaded<Page<Row>>[]} */
-  const [page] = useLive([`list/${list}${query(wanted)}`]);
+  /** @type {Loaded<import('../parts/health-list.js').HealthPage<Row>>} */
+  const page = useHealthList(list, wanted);
   const [error, setError] = useState(null);
   const { data } = page;
   const rows = useCheckCoverage(list, data?.Rows, data, wanted);
@@ -133,18 +134,21 @@ function ListPage({ list, title, example, columns, fold, adding, hidden }) {
     list === 'services' &&
     data?.Total === 1 &&
     data.Rows[0]?.Name === 'consul';
+  async function downloadAll() {
+    /** @type {Row[]} */
+    const allRows = await readRows(list, wanted);
+    downloadCsv(list, allRows, columns);
+  }
   return html`
     <${Head} title=${title} note=${data && number(data.Total)}>
-      <button
-        onClick=${() => downloadCsv(list, wanted, columns).then(() => setError(null), setError)}
-      >
+      <button onClick=${() => downloadAll().then(() => setError(null), setError)}>
         ${t('Download CSV')}
       </button>
     <//>
     <div class="controls">
       <${Field} name="search" label=${t('Search')} />
       <${Field} name="filter" label=${t('Filter')} hint=${example} onEnter />
-      ${data && statusTabs(data.Counts)}
+      ${data && statusTabs(data.Counts, data.Pending)}
     </div>
     ${refusal(page)}${failure(error)}
     ${

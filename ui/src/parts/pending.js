@@ -6,7 +6,7 @@ import { t } from '../text.js';
 import { neutral } from './basics.js';
 
 /** The longest page that the API returns. */
-const ROWS_MAX = 1000;
+export const ROWS_MAX = 1000;
 
 /** @typedef {{Node: string, CheckID: string, Status: string}} NodeCheck */
 /** @typedef {{has: (check: NodeCheck) => boolean, hasSidecarOf: (instance: WhyInstance) => boolean}} PendingChecks */

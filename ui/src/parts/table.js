@@ -3,6 +3,7 @@ import { html, useEffect, useLayoutEffect, useRef } from '../lib.js';
 import { go, here, param } from '../route.js';
 import { number, t } from '../text.js';
 import { Copy, needs, neutral, state } from './basics.js';
+import { pendingState } from './pending.js';
 
 export const PAGE_ROWS = 50;
 const TYPING_MS = 150;
@@ -138,18 +139,22 @@ export function Field({ name, label, hint, onEnter, keepsPage }) {
 export const sum = (counts) => counts.Passing + counts.Warning + counts.Critical;
 
 /** Links that select rows by their state. The API's "passing" includes rows without checks.
- * @param {Counts} counts */
-export function statusTabs(counts) {
+ * @param {Counts} counts @param {number} pending The rows whose checks have not run yet, which are
+ *   not in `counts`. Their tab is left out while it is empty, unless it is the current one. */
+export function statusTabs(counts, pending) {
   /** @type {[string, View, number][]} */
   const all = [
-    ['', t('all'), sum(counts)],
+    ['', t('all'), sum(counts) + pending],
     ['critical', state('critical'), counts.Critical],
     ['warning', state('warning'), counts.Warning],
+    ['pending', pendingState(), pending],
     ['passing', neutral(t('not failing')), counts.Passing],
   ];
+  const hasPendingTab = pending > 0 || param('status') === 'pending';
+  const shown = all.filter(([status]) => status !== 'pending' || hasPendingTab);
   return html`
     <nav class="tabs" aria-label=${t('health')}>
-      ${all.map(
+      ${shown.map(
         ([status, title, count]) => html`
           <a
             href=${here({ status, offset: null })}

@@ -14,7 +14,7 @@ import {
   refusal,
   state,
 } from '../parts/basics.js';
-import { usePendingChecks } from '../parts/pending.js';
+import { pendingPath, usePendingChecks } from '../parts/pending.js';
 import { Field, PAGE_ROWS, offset, pager, share, sum, useKeptFocus } from '../parts/table.js';
 import { lacks } from '../permissions.js';
 import {
@@ -70,7 +70,7 @@ export function ServicePage({ name }) {
   const instances = data?.Instances ?? [];
   const isWhole = !node && !id && instances.length >= (data?.Total ?? 0);
   const pending = usePendingChecks(instances.flatMap(checksOf), { service: name, node }, instances);
-  const counts = useCounts(name, why, isWhole);
+  const counts = useCounts(name, why, isWhole, pending);
   const owner = instances.find((instance) => instance.SidecarOf)?.SidecarOf;
 
   const hasMesh = !owner && isInMesh(name, mesh, instances);
@@ -114,19 +114,24 @@ export function ServicePage({ name }) {
   `;
 }
 
+/** `Pending` counts those of the critical instances whose checks have not run yet.
+ * @typedef {Counts & {Pending: number}} InstanceCounts */
+
 /** The heading must not contradict the rows. So it counts them if they are all on the page, and
  * otherwise asks again with each of their updates.
- * @param {string} name @param {Loaded<Why>} why @param {boolean} isWhole */
-function useCounts(name, { data, at }, isWhole) {
-  const [counts, setCounts] = useState(/** @type {Counts | undefined} */ (undefined));
+ * @param {string} name @param {Loaded<Why>} why @param {boolean} isWhole
+ * @param {import('../parts/pending.js').PendingChecks} pending
+ * @returns {InstanceCounts | undefined} */
+function useCounts(name, { data, at }, isWhole, pending) {
+  const [counts, setCounts] = useState(/** @type {InstanceCounts | undefined} */ (undefined));
   useEffect(() => {
     if (!data || isWhole) return undefined;
     let isWanted = true;
     // A folded list has no row for sidecars.
     const fold = !data.Instances.some((instance) => instance.SidecarOf);
-    get(`list/services${query({ service: name, fold, stale: 1 })}`)
+    readCounts(name, fold)
       .catch(() => undefined)
-      .then((page) => isWanted && setCounts(page?.Rows[0]?.Instances));
+      .then((latest) => isWanted && setCounts(latest));
     return () => {
       isWanted = false;
     };
@@ -134,16 +139,33 @@ function useCounts(name, { data, at }, isWhole) {
   if (!data || !isWhole) return data && counts;
   const count = (/** @type {Health} */ status) =>
     data.Instances.filter((instance) => statusOf(instance) === status).length;
-  return { Passing: count('passing'), Warning: count('warning'), Critical: count('critical') };
+  return {
+    Passing: count('passing'),
+    Warning: count('warning'),
+    Critical: count('critical'),
+    Pending: data.Instances.filter((instance) => isPending(instance, pending)).length,
+  };
 }
 
-/** @param {Counts | undefined} counts @param {WhyInstance[]} instances
+/** @param {string} service @param {boolean} fold @returns {Promise<InstanceCounts | undefined>} */
+async function readCounts(service, fold) {
+  /** @type {Page<Service>} */
+  const { Rows } = await get(`list/services${query({ service, fold, stale: 1 })}`);
+  const counts = Rows[0]?.Instances;
+  if (!counts) return undefined;
+  if (counts.Critical === 0) return { ...counts, Pending: 0 };
+  // Older servers cannot select pending instances.
+  const pending = await get(pendingPath('instances', { service, stale: 1 }, 0)).catch(() => null);
+  return { ...counts, Pending: Math.min(counts.Critical, pending?.Total ?? 0) };
+}
+
+/** @param {InstanceCounts | undefined} counts @param {WhyInstance[]} instances
  * @param {import('../parts/pending.js').PendingChecks} pending */
 function summary(counts, instances, pending) {
   if (!counts || !sum(counts)) return null;
   const n = instances.filter((instance) => hasFailingSidecar(instance, pending)).length;
   const unchecked = instances.filter(isUnchecked).length;
-  const waiting = instances.filter((instance) => isPending(instance, pending)).length;
+  const waiting = counts.Pending;
   return html`
     <span class="service-summary">
       <span>
