@@ -231,6 +231,18 @@ test('the tabs of a list neither count nor show as critical what has not run yet
   await seesTabs('all 2', 'critical 1', 'warning 0', 'not failing 1');
 });
 
+test('the tiles fetch a single row to count all that have not run yet', async (t) => {
+  const agent = await startDeployment(t, (n) => `new-${n}`);
+  const page = await open(browser, agent, 'dc1/missing');
+  t.after(() => page.release());
+  const response = page.waitForResponse(/list\/services.*status=pending/);
+  await page.navigate('dc1');
+  const { Total, Rows } = await (await response).json();
+  assert.deepEqual({ total: Total, rows: Rows.length }, { total: 60, rows: 1 });
+  const tile = page.locator('.tiles li', { hasText: 'Services' });
+  await until('none fails', async () => /\s0 with failing checks/.test(await tile.innerText()));
+});
+
 test('the heading of a service counts what has not run yet on all its pages', async (t) => {
   const agent = await startDeployment(t, () => 'large');
   const page = await open(browser, agent, 'dc1/services/large');
