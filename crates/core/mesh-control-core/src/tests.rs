@@ -260,6 +260,17 @@ fn a_proxy_does_not_hang_while_its_heartbeats_cannot_arrive() {
 }
 
 #[test]
+fn a_silent_connection_is_no_fault_once_the_proxy_has_opened_a_new_one() {
+    let (mut roster, _, old) = with_proxy();
+    roster.confirm(old.version, None, 0);
+    roster.note_alive(old.version, 100);
+    assert!(!roster.faults(120).is_empty());
+
+    roster.admit(applicant(), 120, 1 << 40).unwrap();
+    assert!(roster.faults(121).is_empty() && roster.failures(121).is_empty());
+}
+
+#[test]
 fn a_proxy_that_hangs_still_does_after_a_new_plan() {
     for changed_s in [101, 120] {
         let (mut roster, connection, mut status) = with_proxy();

@@ -70,6 +70,10 @@ impl Connection {
         self.due_s().is_some_and(|due_s| due_s <= now_s)
     }
 
+    pub fn is_responsive(&self, now_s: u64) -> bool {
+        !self.is_hung(now_s) && !self.is_confirmation_overdue(now_s)
+    }
+
     pub fn is_hung(&self, now_s: u64) -> bool {
         self.silent_since_s(now_s).is_some()
     }

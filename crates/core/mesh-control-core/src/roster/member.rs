@@ -108,11 +108,21 @@ impl Member {
         }
         // During a graceful restart, the new process waits for the ports of the old one. So a proxy
         // works as long as one of its processes does. If none does, the oldest has the reason.
-        let connections = self.connections.values();
+        let connections = self.current_connections(now_s);
         let failures: Option<Vec<Failure>> = connections
             .map(|connection| connection.failure(now_s, calendar))
             .collect();
         failures?.into_iter().next()
+    }
+
+    /// Leaves out the silent connections that a newer one has replaced. After an outage of the
+    /// network, the agent can take minutes to notice that the proxy has closed its old connection.
+    fn current_connections(&self, now_s: u64) -> impl Iterator<Item = &Connection> {
+        let newest = self.connections.keys().last();
+        self.connections
+            .iter()
+            .filter(move |(id, connection)| Some(*id) == newest || connection.is_responsive(now_s))
+            .map(|(_, connection)| connection)
     }
 
     pub fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
@@ -125,8 +135,7 @@ impl Member {
         }
         ProxyState {
             outdated: self
-                .connections
-                .values()
+                .current_connections(now_s)
                 .find_map(|connection| connection.outdated_reason(now_s, calendar)),
             is_revoked: self
                 .connections
