@@ -108,6 +108,8 @@ export function partName(part) {
       return t('forwarded DNS lookups');
     case 'http-api':
       return t('API requests');
+    case 'api-lookups':
+      return t('API lookups');
     case 'api-access':
       return t('authorization of API requests');
     case 'api-connections':

@@ -41,6 +41,7 @@ export default {
   'DNS lookups': 'DNS 查询',
   'forwarded DNS lookups': '转发的 DNS 查询',
   'API requests': 'API 请求',
+  'API lookups': 'API 服务查询',
   'authorization of API requests': 'API 请求的鉴权',
   'requests through a load balancer': '经负载均衡器的请求',
   'calls in the mesh': '网格内的调用',

@@ -143,7 +143,7 @@ async fn carry(
             is_port_test.set(Some(!matches!(result, Ok(1..))));
         }
     });
-    // An instance can reject a connection after it has accepted it, which only the first read shows.
+    // An instance can reject a connection after accepting it, which only the first read shows.
     let mut awaits_first_read = true;
     let instance_stream = WatchedReads::new(instance.stream, |result| {
         if !std::mem::take(&mut awaits_first_read) {

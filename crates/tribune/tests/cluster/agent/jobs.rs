@@ -73,7 +73,7 @@ fn a_watch_whose_program_is_missing_is_reported() {
     let watch = r#"watches = [{ type = "key" key = "a" args = ["/no/such/program"] }]"#;
     let agent = start(&server(dir.path()).config(watch));
     let mut value = 0;
-    let expected = vec!["node1 other file-missing".to_owned()];
+    let expected = vec!["node1 watch file-missing".to_owned()];
     wait_until_equal("the failing activities", &expected, || {
         value += 1;
         agent.put("/v1/kv/a", &value.to_string())?;

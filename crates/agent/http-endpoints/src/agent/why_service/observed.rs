@@ -4,8 +4,6 @@
 //! Invariant: the caller sees only the errors that `/v1/status/activity` would show it. Of this
 //! agent's other failures, it learns only that they exist.
 
-use std::sync::Arc;
-
 use tribune_api::why::{Reason, WhyInstance};
 use tribune_http_api::outcome_reports::own_reporter;
 use tribune_http_api::{Api, access};
@@ -64,7 +62,7 @@ pub(super) async fn observe(
     } else {
         gather(api, caller, permissions, None).await
     };
-    remove_other_datacenters(&mut activity);
+    activity.remove_other_datacenters();
     let troubles = troubles(api, &activity);
     let dns_note = dns_note(api, &troubles, service);
 
@@ -89,16 +87,6 @@ pub(super) async fn observe(
         activity: (!activity.reports.is_empty()).then_some(activity),
         stale_instances,
         probe: Vec::new(),
-    }
-}
-
-/// Removes the requests for services in other datacenters, which only share their names with the
-/// services in this catalog.
-fn remove_other_datacenters(list: &mut ActivityList) {
-    for known in &mut list.reports {
-        let activities = &mut Arc::make_mut(&mut known.report).activities;
-        activities
-            .retain(|row| row.activity.service.is_empty() || row.activity.datacenter.is_empty());
     }
 }
 
@@ -205,27 +193,5 @@ fn stops_updates(trouble: &Trouble, service: &str, is_unsynced: bool) -> bool {
         Part::Join => is_unsynced,
         Part::ServerConnection => true,
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_for_a_service_in_another_datacenter_are_left_out() {
-        let json = r#"{"Reports": [{"AgeMs": 0, "IsSilent": false, "Report": {"Activities": [
-            {"Activity": {"Part": "dns", "Service": "web"}},
-            {"Activity": {"Part": "mesh-calls", "Service": "web", "Datacenter": "west"}},
-            {"Activity": {"Part": "dns", "Datacenter": "west"}}]}}]}"#;
-        let mut list = ActivityList::from_json(json.as_bytes()).unwrap();
-        remove_other_datacenters(&mut list);
-
-        let rows = list.reports[0].report.activities.iter();
-        let kept: Vec<_> = rows
-            .map(|row| (&*row.activity.service, &*row.activity.datacenter))
-            .collect();
-        // The link to another datacenter is not a service, and stays.
-        assert_eq!(kept, [("web", ""), ("", "west")]);
     }
 }

@@ -96,7 +96,7 @@ pub(super) async fn activities(
     .await
 }
 
-/// Returns the services among `names` that the caller may read, and that this server has never seen.
+/// Returns the services among `names` that the caller may read and this server has never seen.
 pub(super) async fn never_seen(
     server: &Server,
     mut names: Vec<String>,
