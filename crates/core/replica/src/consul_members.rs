@@ -253,7 +253,7 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
         Query::List(_) | Query::Prepared(_) | Query::Entries(_) => true,
         Query::System | Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => false,
         Query::Acl(_) | Query::SignOnMethods | Query::ConnectRoots | Query::Trust => false,
-        Query::Mutes => false,
+        Query::Mutes | Query::WarningMutes => false,
         Query::Summary | Query::TxnBytes(_) | Query::ListIndex(_) | Query::Copies(_) => false,
     };
     // `Source::Agent` marks reads that an agent makes for itself, such as for anti-entropy.

@@ -598,7 +598,7 @@ fn the_level_rises_no_further_than_this_program_knows() {
     };
     assert_eq!(
         why.to_string(),
-        "the level cannot rise: level 22 is above 21, the highest that this program knows"
+        "the level cannot rise: level 23 is above 22, the highest that this program knows"
     );
     assert_eq!(rig.log.len(), last, "nothing is written");
     assert_eq!(rig.replica.view().system().level, LEVEL_FIRST);
@@ -635,7 +635,7 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     assert_eq!(
         why.as_deref(),
         Some(
-            "committed entry 2 raises the level: level 22 is above 21, the highest that this \
+            "committed entry 2 raises the level: level 23 is above 22, the highest that this \
              program knows: run the later version that wrote it"
         )
     );

@@ -13,7 +13,7 @@ use crate::history::HistoryCommand;
 use crate::level::{
     LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_DELETIONS, LEVEL_EXPIRY, LEVEL_FIRST, LEVEL_GATES,
     LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_OUTCOMES, LEVEL_QUERIES, LEVEL_ROOTS,
-    LEVEL_SAFETY, LEVEL_STANDBY, Level, known,
+    LEVEL_SAFETY, LEVEL_STANDBY, LEVEL_WARNING_MUTES, Level, known,
 };
 use crate::mesh_ca::ConnectCommand;
 use crate::outcome::Refusal;
@@ -97,6 +97,7 @@ fn level_of(command: &Command) -> Level {
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
         Command::System(SystemCommand::Mode(_)) => LEVEL_STANDBY,
         Command::System(SystemCommand::Mute(_) | SystemCommand::Unmute(_)) => LEVEL_OUTCOMES,
+        Command::System(SystemCommand::MuteWarning(_)) => LEVEL_WARNING_MUTES,
         Command::Copies(command) if matches!(**command, CopyCommand::DeleteIntention(_)) => {
             LEVEL_DELETIONS
         }

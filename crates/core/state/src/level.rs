@@ -126,8 +126,11 @@ pub const LEVEL_ADOPTED_DELETIONS: Level = Level(20);
 /// Operators can mute problems, and a forwarded write with a note keeps its source.
 pub const LEVEL_OUTCOMES: Level = Level(21);
 
+/// From this version on, a mute can be limited to warnings, and reports of outcomes have an order.
+pub const LEVEL_WARNING_MUTES: Level = Level(22);
+
 /// The newest version of the log format that this build of Tribune supports.
-pub const LEVEL_MAX: Level = LEVEL_OUTCOMES;
+pub const LEVEL_MAX: Level = LEVEL_WARNING_MUTES;
 
 /// The error for data that a newer Tribune has written in a format version that this build does not
 /// support.

@@ -141,8 +141,15 @@ impl View {
                 Body::BackupSchedule(self.backup_schedule()),
             ),
             Query::Mutes => {
-                let rows = self.running_mutes().cloned().collect();
-                (NON_BLOCKING_INDEX, Body::Mutes(rows))
+                let rows = self.running_mutes().map(|mute| mute.row.clone());
+                (NON_BLOCKING_INDEX, Body::Mutes(rows.collect()))
+            }
+            Query::WarningMutes => {
+                let rows = self
+                    .running_mutes()
+                    .filter(|mute| mute.scope == cluster_settings::MuteScope::Warnings)
+                    .map(|mute| mute.row.clone());
+                (NON_BLOCKING_INDEX, Body::Mutes(rows.collect()))
             }
             Query::TxnBytes(query) => {
                 // Returns the estimated size of the transaction's result in bytes, so that the
@@ -247,7 +254,8 @@ impl View {
             | Query::TxnBytes(_)
             | Query::Summary
             | Query::BackupSchedule
-            | Query::Mutes => Vec::new(),
+            | Query::Mutes
+            | Query::WarningMutes => Vec::new(),
             // These two kinds of queries cannot be blocking queries, so there is nothing to watch.
             // To learn when the result of a `Query::List` may have changed, a client blocks on
             // `Query::ListIndex` instead.
@@ -493,15 +501,14 @@ impl View {
     }
 
     /// Iterates over the mutes that are in force at `now_ms`, in milliseconds since 1970.
-    pub fn mutes(&self, now_ms: u64) -> impl Iterator<Item = &cluster_settings::MuteRow> {
+    pub fn mutes(&self, now_ms: u64) -> impl Iterator<Item = &cluster_settings::ScopedMute> {
         self.running_mutes()
-            .map(|mute| &**mute)
-            .filter(move |mute| !mute.is_past_end_date(now_ms))
+            .filter(move |mute| !mute.row.is_past_end_date(now_ms))
     }
 
     /// Iterates over the mutes whose duration had not passed by the last log entry, whatever their
     /// end dates are.
-    pub fn running_mutes(&self) -> impl Iterator<Item = &Arc<cluster_settings::MuteRow>> {
+    pub fn running_mutes(&self) -> impl Iterator<Item = &cluster_settings::ScopedMute> {
         cluster_settings::running_mutes(&self.tables.settings.mutes, &self.tables.system)
     }
 

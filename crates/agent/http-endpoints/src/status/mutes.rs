@@ -29,17 +29,23 @@ const NOT_UPGRADED: &str = "a server runs an older version that does not support
 /// Lists the mutes that are in force.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let now_ms = wall_ms();
-    let mutes: Vec<Mute> = match api.cluster.read(query::mutes(), options.read).await {
-        Ok(rows) => rows
-            .iter()
-            .filter(|row| !row.is_past_end_date(now_ms))
-            .map(|row| describe(row))
-            .collect(),
-        // Nothing can be muted while a server is too old to know this query.
+    let all = api.cluster.read(query::mutes(), options.read.clone()).await;
+    // A server that is too old to know a query has no such mutes.
+    let all = match all {
         Err(ClusterError::UnknownRequest) => Vec::new(),
-        Err(error) => return Err(error.into()),
+        rows => rows?.to_vec(),
     };
+    let of_warnings = match api.cluster.read(query::warning_mutes(), options.read).await {
+        Err(ClusterError::UnknownRequest) => Vec::new(),
+        rows => rows?.to_vec(),
+    };
+
+    let now_ms = wall_ms();
+    let mutes: Vec<Mute> = all
+        .iter()
+        .filter(|row| !row.is_past_end_date(now_ms))
+        .map(|row| describe(row, of_warnings.contains(row)))
+        .collect();
     Ok(Reply::json(&mutes, api.layout(&call.params)))
 }
 
@@ -56,20 +62,25 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         id: id.clone(),
         reason: request.reason,
         duration_ms: whole_ms(request.duration.to_std()),
-        is_for_warnings_only: is_warning_now(&api, &write.caller, &id).await?,
     };
     set.validate()
         .map_err(|error| HttpError::bad(error.to_string()))?;
 
+    let warnings_only = is_warning_now(&api, &write.caller, &id).await?;
+    let command = if warnings_only {
+        SystemCommand::MuteWarning(Box::new(set))
+    } else {
+        SystemCommand::Mute(Box::new(set))
+    };
     let read = Read {
         datacenter: write.datacenter.clone(),
         ..Read::of(&write.caller)
     };
-    propose(&api, SystemCommand::Mute(Box::new(set)), write).await?;
+    propose(&api, command, write).await?;
     // The leader has chosen the dates and the author, so read them back.
     let rows = api.cluster.read(query::mutes(), read).await?;
     match rows.iter().find(|row| row.id == id) {
-        Some(row) => Ok(Reply::json(&describe(row), layout)),
+        Some(row) => Ok(Reply::json(&describe(row, warnings_only), layout)),
         None => Err(HttpError::new(
             StatusCode::CONFLICT,
             "the mute was stored, but has already ended",
@@ -152,7 +163,7 @@ async fn propose(api: &Api, command: SystemCommand, write: Write) -> Result<Outc
     }
 }
 
-fn describe(row: &MuteRow) -> Mute {
+fn describe(row: &MuteRow, warnings_only: bool) -> Mute {
     let whole_seconds = |unix_ms: u64| GoTime::from_unix_ms(unix_ms - unix_ms % 1000);
     Mute {
         id: row.id.clone(),
@@ -160,6 +171,6 @@ fn describe(row: &MuteRow) -> Mute {
         since: whole_seconds(row.since_ms),
         until: whole_seconds(row.until_ms),
         by: row.author.to_string(),
-        warnings_only: row.is_for_warnings_only,
+        warnings_only,
     }
 }

@@ -16,7 +16,9 @@ use bytes::Bytes;
 use tribune_state::acl::Denial;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::{decode_answer, encode_query};
-use tribune_state::level::{LEVEL_COPIES, LEVEL_MESH, LEVEL_OUTCOMES, LEVEL_QUERIES};
+use tribune_state::level::{
+    LEVEL_COPIES, LEVEL_MESH, LEVEL_OUTCOMES, LEVEL_QUERIES, LEVEL_WARNING_MUTES,
+};
 use tribune_state::{Answer, LogIndex, Permissions, Query, View};
 
 use super::answer_cache::CountedAnswer;
@@ -409,6 +411,7 @@ fn needs_disabled_feature(query: &Query, view: &View) -> bool {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
         Query::Copies(_) => view.system().level < LEVEL_COPIES,
         Query::Mutes => view.system().level < LEVEL_OUTCOMES,
+        Query::WarningMutes => view.system().level < LEVEL_WARNING_MUTES,
         Query::Trust
         | Query::Entries(_)
         | Query::Catalog(CatalogQuery {

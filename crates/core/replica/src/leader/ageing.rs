@@ -60,7 +60,7 @@ impl IdleLog {
                 view.sessions().lock_delays.has_any_ended(running_ms)
                     || view
                         .running_mutes()
-                        .any(|mute| mute.has_run_out(running_ms))
+                        .any(|mute| mute.row.has_run_out(running_ms))
             }
             // `age_clock` measures the cluster's running time from the timestamps of log entries.
             // It pauses at an election, because the wall clocks of two leaders may disagree. While
@@ -128,7 +128,6 @@ mod tests {
             id: "node-lost".to_owned(),
             reason: "known".to_owned(),
             duration_ms: 60_000,
-            is_for_warnings_only: false,
         };
         let commands = [
             SystemCommand::Level(LEVEL_OUTCOMES),

@@ -397,6 +397,7 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
         Signal::Traffic => SignalOutcome::Traffic(state.traffic.list_counts(moment)),
         Signal::Calls(pairs) => SignalOutcome::Calls(state.traffic.list(moment, pairs).into()),
         Signal::ReportOutcomes(report) => state.outcomes.keep(moment.now, report),
+        Signal::ReportUnordered(report) => state.outcomes.keep(moment.now, &(&**report).into()),
         Signal::Outcomes => SignalOutcome::Outcomes(state.outcomes.list(moment.now)),
         Signal::Time => SignalOutcome::Time(moment.wall_ms),
         Signal::Tokens => SignalOutcome::Tokens(state.tokens.fingerprints()),

@@ -23,6 +23,25 @@ impl OutcomeReport {
     pub const JSON_BYTES_MAX: usize = 48 << 10;
 }
 
+/// An [`OutcomeReport`] as a release with `LEVEL_OUTCOMES` sends it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
+pub struct UnorderedReport {
+    pub reporter: String,
+    pub json: Bytes,
+    pub is_all_clear: bool,
+}
+
+impl From<&UnorderedReport> for OutcomeReport {
+    fn from(report: &UnorderedReport) -> OutcomeReport {
+        OutcomeReport {
+            reporter: report.reporter.clone(),
+            json: report.json.clone(),
+            is_all_clear: report.is_all_clear,
+            ..OutcomeReport::default()
+        }
+    }
+}
+
 /// The place of a report among those of its reporter. A report can overtake an earlier one, which
 /// a server that hangs passes on much later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]

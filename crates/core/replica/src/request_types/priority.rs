@@ -86,6 +86,7 @@ impl Priority {
             Signal::Coordinate(_)
             | Signal::Report(_)
             | Signal::ReportTokens(..)
+            | Signal::ReportUnordered(_)
             | Signal::ReportOutcomes(_) => Priority::Write,
             Signal::Members { .. } | Signal::Relay(_) | Signal::Election | Signal::Outcomes => {
                 Priority::Read

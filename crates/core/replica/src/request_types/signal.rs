@@ -15,13 +15,13 @@ use tribune_state::cluster_settings::ServerRow;
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::level::{
     LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_OUTCOMES,
-    LEVEL_RELAY, LEVEL_SAFETY, Level,
+    LEVEL_RELAY, LEVEL_SAFETY, LEVEL_WARNING_MUTES, Level,
 };
 use tribune_state::mesh_traffic::{CallReport, Calls, PairList, PairSelection};
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::{Key, NodeName, SessionId};
 
-use super::outcomes::{HeldOutcomes, OutcomeReport};
+use super::outcomes::{HeldOutcomes, OutcomeReport, UnorderedReport};
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 
 /// A request that changes or reads data which only the leader holds in memory.
@@ -93,12 +93,14 @@ pub enum Signal {
     /// Returns statistics on the calls between services: counts, latencies, how they changed over
     /// time, and which pairs of services are failing. This is a more detailed form of `Traffic`.
     Calls(PairSelection),
-    /// Stores the report of what has recently failed in an agent or a balancer.
-    ReportOutcomes(Box<OutcomeReport>),
+    /// The form of `ReportOutcomes` that older agents send.
+    ReportUnordered(Box<UnorderedReport>),
     /// Returns the reports that `ReportOutcomes` has stored.
     Outcomes,
     /// Returns the time by the leader's wall clock.
     Time,
+    /// Stores the report of what has recently failed in an agent or a balancer.
+    ReportOutcomes(Box<OutcomeReport>),
 }
 
 impl Signal {
@@ -120,7 +122,8 @@ impl Signal {
             // version of the data format as the lock features that `LEVEL_LOCKS` is named after.
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
             Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
-            Signal::ReportOutcomes(_) | Signal::Outcomes | Signal::Time => LEVEL_OUTCOMES,
+            Signal::ReportUnordered(_) | Signal::Outcomes | Signal::Time => LEVEL_OUTCOMES,
+            Signal::ReportOutcomes(_) => LEVEL_WARNING_MUTES,
         }
     }
 
@@ -134,7 +137,7 @@ impl Signal {
             Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
             // An agent must be able to report that its token has stopped working. Like gossip,
             // these requests are open to every member of the cluster.
-            Signal::ReportOutcomes(_) | Signal::Time => return None,
+            Signal::ReportOutcomes(_) | Signal::ReportUnordered(_) | Signal::Time => return None,
             // The reports are not filtered here, so only servers are meant to read them.
             Signal::Outcomes => Resource::Acl.write(""),
             Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),

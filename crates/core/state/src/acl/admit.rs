@@ -93,6 +93,7 @@ pub fn admit(
             | SystemCommand::FeatureGates(_)
             | SystemCommand::Mode(_)
             | SystemCommand::Mute(_)
+            | SystemCommand::MuteWarning(_)
             | SystemCommand::Unmute(_)
             | SystemCommand::Leave { .. },
         )

@@ -98,7 +98,11 @@ pub fn may_ask(
         }
         Query::Coordinate(CoordinateQuery::Nodes(_)) => &[read_all(Node)],
         Query::Summary => &[read_all(Node), read_all(Service), read_all(Key)],
-        Query::Autopilot | Query::FeatureGates | Query::BackupSchedule | Query::Mutes => {
+        Query::Autopilot
+        | Query::FeatureGates
+        | Query::BackupSchedule
+        | Query::Mutes
+        | Query::WarningMutes => {
             return permissions.require(Operator.read(""));
         }
         // Transactions, prepared queries and lookups of one session need no permission in advance,

@@ -21,9 +21,9 @@ pub use self::left::{LEFT_SERVERS_MAX, LeaveReason, LeftServer};
 pub use self::mode::{Mode, ModeRow};
 pub use self::mutes::{
     MUTE_DURATION_MAX, MUTE_ID_BYTES_MAX, MUTE_REASON_BYTES_MAX, MUTES_MAX, MuteError, MuteRow,
-    MuteSet,
+    MuteScope, MuteSet, ScopedMute,
 };
-pub(crate) use self::mutes::{Mutes, running as running_mutes};
+pub(crate) use self::mutes::{Mutes, insert as insert_mute, running as running_mutes};
 pub(crate) use self::rows::Servers;
 pub use self::rows::{Recovery, ServerRow, System};
 use crate::age_clock::AgeClock;
@@ -70,6 +70,8 @@ pub enum SystemCommand {
     Mute(Box<MuteSet>),
     /// Ends the mute with this ID.
     Unmute(String),
+    /// Mutes a problem only for as long as it is a warning.
+    MuteWarning(Box<MuteSet>),
 }
 
 /// The cluster's id and servers, as reported to clients of the HTTP API and to other agents.
@@ -113,7 +115,7 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
 ///   `Outcome::Done`. Neither changes the cluster's servers or settings, so neither wakes the
 ///   blocking queries for those.
 /// - `FeatureGates` returns a flag that says whether its check-and-set condition held.
-/// - `Mute` records `author`, and returns `Outcome::Done` or a refusal.
+/// - `Mute` and `MuteWarning` record `author`, and return `Outcome::Done` or a refusal.
 /// - All others return a flag that says whether anything has changed.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand, author: Author) -> Outcome {
     let system = &mut writer.tables.system;
@@ -146,12 +148,9 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand, author: Au
             autopilot::set(&mut writer.tables.settings.autopilot, set, writer.index)
         }
         SystemCommand::Mode(wanted) => set_mode(writer, *wanted),
-        SystemCommand::Mute(set) => {
-            if let Err(error) = mutes::set(&mut writer.tables.settings.mutes, system, set, author) {
-                return Outcome::Refused(Refusal::Invalid(error.to_string()));
-            }
-            announce_change(writer);
-            return Outcome::Done;
+        SystemCommand::Mute(set) => return set_mute(writer, set, MuteScope::All, author),
+        SystemCommand::MuteWarning(set) => {
+            return set_mute(writer, set, MuteScope::Warnings, author);
         }
         SystemCommand::Unmute(id) => mutes::end(&mut writer.tables.settings.mutes, system, id),
         SystemCommand::FeatureGates(set) => {
@@ -177,6 +176,21 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand, author: Au
 fn announce_change(writer: &mut Writer<'_>) {
     writer.tables.system.index = writer.index;
     writer.events.push(Event::System);
+}
+
+fn set_mute(writer: &mut Writer<'_>, set: &MuteSet, scope: MuteScope, author: Author) -> Outcome {
+    let system = &writer.tables.system;
+    if let Err(error) = mutes::set(
+        &mut writer.tables.settings.mutes,
+        system,
+        set,
+        scope,
+        author,
+    ) {
+        return Outcome::Refused(Refusal::Invalid(error.to_string()));
+    }
+    announce_change(writer);
+    Outcome::Done
 }
 
 /// Switches the cluster between serving and standby. Returns true if the mode has changed.

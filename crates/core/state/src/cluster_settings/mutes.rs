@@ -35,8 +35,6 @@ pub struct MuteSet {
     pub id: String,
     pub reason: String,
     pub duration_ms: u64,
-    /// True if the mute does not apply while the problem is critical.
-    pub is_for_warnings_only: bool,
 }
 
 impl MuteSet {
@@ -94,8 +92,6 @@ pub struct MuteRow {
     pub until_ms: u64,
     /// When the mute ends, in the cluster's running time ([`System::running_ms`]).
     pub until_running_ms: u64,
-    /// True if the mute does not apply while the problem is critical.
-    pub is_for_warnings_only: bool,
 }
 
 impl MuteRow {
@@ -111,18 +107,33 @@ impl MuteRow {
     }
 }
 
+/// The severities of a problem to which a mute applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MuteScope {
+    All,
+    /// The mute does not apply while the problem is critical.
+    Warnings,
+}
+
+/// A mute with its scope. In entries and snapshots, the variant that holds a mute gives its scope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScopedMute {
+    pub row: Arc<MuteRow>,
+    pub scope: MuteScope,
+}
+
 /// The mutes by ID. Those that have run out stay until the next mute is set.
-pub(crate) type Mutes = Table<String, Arc<MuteRow>>;
+pub(crate) type Mutes = Table<String, ScopedMute>;
 
 /// Iterates over the mutes that have not run out, in the order of their IDs.
 pub(crate) fn running<'a>(
     mutes: &'a Mutes,
     system: &System,
-) -> impl Iterator<Item = &'a Arc<MuteRow>> + use<'a> {
+) -> impl Iterator<Item = &'a ScopedMute> + use<'a> {
     let running_ms = system.running_ms();
     mutes
         .values()
-        .filter(move |mute| !mute.has_run_out(running_ms))
+        .filter(move |mute| !mute.row.has_run_out(running_ms))
 }
 
 /// Stores a mute that starts with the current log entry.
@@ -130,6 +141,7 @@ pub(super) fn set(
     mutes: &mut Mutes,
     system: &System,
     command: &MuteSet,
+    scope: MuteScope,
     author: Author,
 ) -> Result<(), MuteError> {
     command.validate()?;
@@ -152,24 +164,27 @@ pub(super) fn set(
         since_ms: system.stamp_ms,
         until_ms: system.stamp_ms.saturating_add(command.duration_ms),
         until_running_ms: running_ms.saturating_add(command.duration_ms),
-        is_for_warnings_only: command.is_for_warnings_only,
     };
-    mutes.insert(row.id.clone(), Arc::new(row));
+    insert(mutes, Arc::new(row), scope);
     Ok(())
+}
+
+pub(crate) fn insert(mutes: &mut Mutes, row: Arc<MuteRow>, scope: MuteScope) {
+    mutes.insert(row.id.clone(), ScopedMute { row, scope });
 }
 
 /// Removes a mute. Returns true if it was in force.
 pub(super) fn end(mutes: &mut Mutes, system: &System, id: &String) -> bool {
-    mutes.remove(id).is_some_and(|mute| {
-        !mute.has_run_out(system.running_ms()) && !mute.is_past_end_date(system.stamp_ms)
+    mutes.remove(id).is_some_and(|ScopedMute { row, .. }| {
+        !row.has_run_out(system.running_ms()) && !row.is_past_end_date(system.stamp_ms)
     })
 }
 
 fn remove_where(mutes: &mut Mutes, has_ended: impl Fn(&MuteRow) -> bool) {
     let ended_ids: Vec<String> = mutes
         .values()
-        .filter(|mute| has_ended(mute))
-        .map(|mute| mute.id.clone())
+        .filter(|mute| has_ended(&mute.row))
+        .map(|mute| mute.row.id.clone())
         .collect();
     for id in &ended_ids {
         mutes.remove(id);

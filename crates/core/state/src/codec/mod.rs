@@ -22,7 +22,8 @@ use crate::age_clock::AgeClock;
 use crate::backup::{self, BackupHistory, RestoreProgress, Row};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow, TableIndexes};
 use crate::cluster_settings::{
-    AutopilotRow, FeatureGates, LeftServer, ModeRow, MuteRow, ServerRow, System, SystemCommand,
+    AutopilotRow, FeatureGates, LeftServer, ModeRow, MuteRow, MuteScope, ServerRow, System,
+    SystemCommand, insert_mute,
 };
 use crate::command::Command;
 use crate::config_entry::{self, EntryIndexes, EntryRow};
@@ -257,6 +258,7 @@ pub(crate) enum Record {
     AgeClock(AgeClock),
     CaLedger(Box<CaLedger>),
     Mute(Arc<MuteRow>),
+    WarningMute(Arc<MuteRow>),
 }
 
 /// Appends the format mark and an encoded snapshot record to `out`.
@@ -464,7 +466,10 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
                 .map(Record::Copies),
         ),
         section(settings.mode.map(Record::Mode)),
-        section(settings.mutes.values().cloned().map(Record::Mute)),
+        section(settings.mutes.values().map(|mute| match mute.scope {
+            MuteScope::All => Record::Mute(mute.row.clone()),
+            MuteScope::Warnings => Record::WarningMute(mute.row.clone()),
+        })),
     ];
     sections.into_iter().flatten()
 }
@@ -557,8 +562,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             replication::load_record(Arc::make_mut(&mut tables.copies), *record)
         }
         Record::Mode(row) => tables.settings.mode = Some(row),
-        Record::Mute(row) => {
-            tables.settings.mutes.insert(row.id.clone(), row);
+        Record::Mute(row) => insert_mute(&mut tables.settings.mutes, row, MuteScope::All),
+        Record::WarningMute(row) => {
+            insert_mute(&mut tables.settings.mutes, row, MuteScope::Warnings)
         }
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,

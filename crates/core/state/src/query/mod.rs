@@ -76,6 +76,8 @@ pub enum Query {
     /// The mutes that have not run out. The reader leaves out those that are past their end date,
     /// because the state has no current date.
     Mutes,
+    /// Like `Mutes`, but only the mutes that are limited to warnings.
+    WarningMutes,
 }
 
 impl Query {
@@ -99,6 +101,7 @@ impl Query {
                 | Query::Summary
                 | Query::BackupSchedule
                 | Query::Mutes
+                | Query::WarningMutes
                 | Query::List(_)
                 | Query::History(_)
         )
@@ -134,7 +137,8 @@ impl Query {
             }
             Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
             Query::Copies(query) => query.detail == CopyDetail::All,
-            Query::Trust | Query::ListIndex(_) | Query::SignOnMethods | Query::Mutes => false,
+            Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => false,
+            Query::Mutes | Query::WarningMutes => false,
             Query::Txn(_) | Query::ConnectRoots | Query::Autopilot | Query::BackupSchedule => false,
             Query::System | Query::Summary | Query::TxnBytes(_) | Query::FeatureGates => false,
         }

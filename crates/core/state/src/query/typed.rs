@@ -92,6 +92,7 @@ queries! { Query: body => body;
     autopilot() = Query::Autopilot => Body::Autopilot: Option<AutopilotRow>;
     feature_gates() = Query::FeatureGates => Body::FeatureGates: Option<FeatureGates>;
     mutes() = Query::Mutes => Body::Mutes: Vec<Arc<MuteRow>>;
+    warning_mutes() = Query::WarningMutes => Body::Mutes: Vec<Arc<MuteRow>>;
     backup_schedule() = Query::BackupSchedule => Body::BackupSchedule: Option<Arc<Schedule>>;
     acl(which: AclQuery) = Query::Acl(which) => Body::Acl: Vec<AclRow>;
     own_rules() = Query::Acl(AclQuery::OwnRules) => Body::Rules: Option<TokenRules>;

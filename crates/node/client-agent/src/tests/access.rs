@@ -85,7 +85,6 @@ fn writes(id: SessionId) -> Vec<(Work, &'static str)> {
         id: "node-lost".to_owned(),
         reason: "known".to_owned(),
         duration_ms: 60_000,
-        is_for_warnings_only: false,
     };
     let gates = FeatureGatesSet {
         gates: [].into(),
@@ -201,6 +200,7 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
         (Query::FeatureGates, READERS),
         (Query::BackupSchedule, READERS),
         (Query::Mutes, READERS),
+        (Query::WarningMutes, READERS),
         (Query::Acl(AclQuery::List(AclKind::Token)), READERS),
         (Query::Acl(AclQuery::OwnToken), VALID),
         (Query::Acl(AclQuery::OwnRules), VALID),

@@ -21,12 +21,13 @@ use crate::{server, start, stop, temp_dir};
 
 /// A program of each level wrote one of these; the first two are the commits 6c502830 and d8d0cdfd.
 /// Each has a whole log, and a snapshot of its end.
-const SAMPLES: [&str; 5] = [
+const SAMPLES: [&str; 6] = [
     "replay-level-17",
     "replay-level-18",
     "replay-level-19",
     "replay-level-20",
     "replay-level-21",
+    "replay-level-22",
 ];
 
 #[test]
@@ -189,6 +190,17 @@ fn write_mutes(agent: &Agent) {
     for id in ["node-lost", "service-failing/web", "service-failing/web"] {
         manage(agent, "PUT", &format!("/v1/status/mute?id={id}"), &body);
     }
+    // The mute of a warning is a command of its own.
+    let check = json!({ "CheckID": "load", "Status": "warning" });
+    let node = json!({ "Node": "noisy", "Address": "127.0.0.4", "Check": check });
+    manage(agent, "PUT", "/v1/catalog/register", &node.to_string());
+    wait_until("a mute of a warning", || {
+        let path = "/v1/status/mute?id=node-check-failing/noisy";
+        let mute = manage(agent, "PUT", path, &body).text();
+        ensure!(mute.contains(r#""WarningsOnly":true"#), "{mute}");
+        Ok(())
+    })
+    .expect("in time");
     // The second request finds no mute, and so has another outcome.
     for _ in 0..2 {
         manage(agent, "DELETE", "/v1/status/mute?id=node-lost", "");

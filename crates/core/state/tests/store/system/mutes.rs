@@ -3,10 +3,11 @@
 
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::cluster_settings::{
-    MUTE_ID_BYTES_MAX, MUTE_REASON_BYTES_MAX, MUTES_MAX, MuteError, MuteSet, SystemCommand,
+    MUTE_ID_BYTES_MAX, MUTE_REASON_BYTES_MAX, MUTES_MAX, MuteError, MuteScope, MuteSet,
+    SystemCommand,
 };
 use tribune_state::command::may_write;
-use tribune_state::level::{LEVEL_ADOPTED_DELETIONS, LEVEL_OUTCOMES};
+use tribune_state::level::{LEVEL_ADOPTED_DELETIONS, LEVEL_OUTCOMES, LEVEL_WARNING_MUTES};
 use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Refusal, Source, Stamp, Store};
 
 use crate::support::restored;
@@ -28,7 +29,7 @@ impl Cluster {
             store: Store::default(),
             wall_ms: START_MS,
         };
-        cluster.run(Command::System(SystemCommand::Level(LEVEL_OUTCOMES)));
+        cluster.run(Command::System(SystemCommand::Level(LEVEL_WARNING_MUTES)));
         cluster
     }
 
@@ -60,7 +61,7 @@ impl Cluster {
     fn muted_ids(&self) -> Vec<String> {
         let view = self.store.view();
         let mutes = view.mutes(self.wall_ms);
-        mutes.map(|mute| mute.id.clone()).collect()
+        mutes.map(|mute| mute.row.id.clone()).collect()
     }
 }
 
@@ -69,7 +70,6 @@ fn mute(id: &str, reason: &str, duration_ms: u64) -> Command {
         id: id.to_owned(),
         reason: reason.to_owned(),
         duration_ms,
-        is_for_warnings_only: false,
     })))
 }
 
@@ -88,7 +88,7 @@ fn a_mute_records_its_author_and_is_replaced_or_ended() {
     assert_eq!(cluster.run(mute(WEB, "second", 2 * HOUR_MS)), Outcome::Done);
 
     let view = cluster.store.view();
-    let mutes: Vec<_> = view.mutes(START_MS).collect();
+    let mutes: Vec<_> = view.mutes(START_MS).map(|mute| &mute.row).collect();
     assert_eq!(mutes.len(), 1);
     assert_eq!(mutes[0].reason, "second");
     assert_eq!(mutes[0].author.to_string(), "10.0.0.1");
@@ -194,5 +194,27 @@ fn mutes_wait_until_all_servers_support_them() {
         let too_early = may_write(LEVEL_ADOPTED_DELETIONS, &command);
         assert!(matches!(too_early, Err(Refusal::Level { .. })));
         assert_eq!(may_write(LEVEL_OUTCOMES, &command), Ok(()));
+    }
+}
+
+#[test]
+fn a_mute_of_warnings_needs_its_own_level_and_keeps_its_scope_until_it_is_replaced() {
+    let command = Command::System(SystemCommand::MuteWarning(Box::new(MuteSet {
+        id: WEB.to_owned(),
+        reason: "known".to_owned(),
+        duration_ms: HOUR_MS,
+    })));
+    let too_early = may_write(LEVEL_OUTCOMES, &command);
+    assert!(matches!(too_early, Err(Refusal::Level { .. })));
+
+    let mut cluster = Cluster::new();
+    for (command, expected) in [
+        (command, MuteScope::Warnings),
+        (mute(WEB, "known", HOUR_MS), MuteScope::All),
+    ] {
+        assert_eq!(cluster.run(command), Outcome::Done);
+        let view = cluster.store.view();
+        let scopes: Vec<_> = view.mutes(START_MS).map(|mute| mute.scope).collect();
+        assert_eq!(scopes, [expected]);
     }
 }

@@ -33,7 +33,7 @@ use tribune_replica::cluster_identity::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_state::View;
-use tribune_state::cluster_settings::MuteRow;
+use tribune_state::cluster_settings::{MuteScope, ScopedMute};
 use tribune_state::mesh_traffic::PairSelection;
 
 use super::ask::ask;
@@ -182,12 +182,12 @@ pub(super) fn facts(
     }
 }
 
-fn mute_rule(row: &MuteRow) -> MuteRule {
+fn mute_rule(ScopedMute { row, scope }: &ScopedMute) -> MuteRule {
     MuteRule {
         id: row.id.clone(),
         reason: row.reason.clone(),
         until_ms: row.until_ms,
-        is_for_warnings_only: row.is_for_warnings_only,
+        is_for_warnings_only: *scope == MuteScope::Warnings,
         by: row.author.to_string(),
     }
 }
