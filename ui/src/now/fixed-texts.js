@@ -1,6 +1,5 @@
-// Translates the few fixed texts that the API puts where a user's text would otherwise be: the
-// default outputs of checks, and the names of copies that are not a prefix of keys. Only a whole
-// text is recognised. Causes do not belong here: they have codes, and their errors stay raw.
+// Translates the API's few fixed strings: default check outputs, and the names of replicated data
+// other than key prefixes. Only exact matches are translated. Causes have codes instead.
 import { t, user } from '../text.js';
 
 const OUTPUT_CHARS_MAX = 600;

@@ -1,5 +1,5 @@
-// Reads the lists of services and nodes. The API counts and selects a row as critical even if its
-// checks have only not run yet. Here such a row is pending instead, in the counts and in the rows.
+// Reads the lists of services and nodes. The API treats a row as critical if its checks have not
+// run yet. This module treats it as pending, in the counts and in the rows.
 import { get } from '../api.js';
 import { useEffect, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
@@ -43,14 +43,14 @@ export function useHealthList(list, params) {
 /** @template {NamedRow} Row @param {ListName} list @param {Params} params
  * @param {Page<Row>} page The API's response to `params`. @returns {Promise<HealthPage<Row>>} */
 async function separatePending(list, params, page) {
-  // The counts of a response with pending rows leave out the rows that have failed.
+  // A response for `status=pending` counts only pending rows, so ask again for all counts.
   const { Counts: all } = params.status === 'pending' ? await readTotals(list, params, '') : page;
   const Pending = all.Critical > 0 ? (await readTotals(list, params, 'pending')).Total : 0;
   // The two responses may be of different ages.
   const Counts = { ...all, Critical: Math.max(0, all.Critical - Pending) };
   if (Pending === 0 || !asksForFailures(params)) return { ...page, Counts, Pending };
 
-  // The API's offsets include pending rows, so the page has to be cut here.
+  // The API's offsets include pending rows, so this function does the paging itself.
   const start = Number(params.offset ?? 0);
   /** @type {Row[]} */
   const rows = await readRows(list, params, start + PAGE_ROWS);

@@ -114,7 +114,7 @@ export function ServicePage({ name }) {
   `;
 }
 
-/** `Pending` counts those of the critical instances whose checks have not run yet.
+/** `Pending` is the part of `Critical` whose checks have not run yet.
  * @typedef {Counts & {Pending: number}} InstanceCounts */
 
 /** The heading must not contradict the rows. So it counts them if they are all on the page, and

@@ -47,11 +47,12 @@ export const hasFailingLookups = (list) =>
     .some(({ reports: [{ Activity }] }) => Activity.Part === 'dns' && !Activity.Name);
 
 /** One notice for each part that fails, so that healthy instances do not look like all is well. The
- * section on calls has its own. @param {ActivityList | undefined} list */
+ * section on calls has its own, and empty API lookups are normal during a deployment.
+ * @param {ActivityList | undefined} list */
 export function failingRequests(list) {
   const rows = rowsOf(list).filter(isFailing);
   const partOf = (/** @type {RequestRow} */ row) => row.reports[0].Activity.Part;
-  const others = rows.filter((row) => partOf(row) !== 'mesh-calls');
+  const others = rows.filter((row) => !['mesh-calls', 'api-lookups'].includes(partOf(row)));
   return groupAlike(others, partOf).map((group) => {
     const [first] = group;
     const failure = first.reports[0].LastFailure?.Failure;

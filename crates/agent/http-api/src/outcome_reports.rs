@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
-use tribune_cluster::{ClusterError, OutcomeReport, ReportOrder, Signal, SignalOutcome};
+use tribune_cluster::{
+    ClusterError, OutcomeReport, ReportOrder, Signal, SignalOutcome, UnorderedReport,
+};
 use tribune_outcomes::{REPORT_BYTES_MAX, REPORT_INTERVAL, Report, Reporter, SAMPLE_INTERVAL};
 use tribune_reporting::{Delivery, keep_reporting};
 use tribune_state::Caller;
@@ -46,26 +48,29 @@ async fn keep_asking_about_names(api: &Api) {
         if names.is_empty() || !api.cluster.contact().known_leader {
             continue;
         }
-        // Without an answer, the names are reported, so that no missing service goes unnoticed.
-        let answer = timeout(REPORT_INTERVAL, never_seen(api, &names)).await;
-        outcomes.record_never_seen(&names, &answer.unwrap_or_default());
+        if let Ok(Some(never_seen)) = timeout(REPORT_INTERVAL, never_seen(api, &names)).await {
+            outcomes.record_never_seen(&names, &never_seen);
+        }
     }
 }
 
-/// Returns the names that a server has never seen. It answers only for services that the caller may
-/// read, and either of the agent's two tokens may be the one with that permission.
-async fn never_seen(api: &Api, names: &[String]) -> Vec<String> {
+/// Returns the names that a server has never seen, or `None` if no server answers. A server answers
+/// only for services that the token may read, so this asks with both of the agent's tokens.
+async fn never_seen(api: &Api, names: &[String]) -> Option<Vec<String>> {
     let access = &api.security.access;
     let mut callers = vec![access.dns_token(), access.agent_token()];
     callers.dedup();
     let mut never_seen = Vec::new();
     for caller in callers {
         let call = ServerCall::NeverSeenServices(names.to_vec());
-        if let Ok(CallOutcome::NeverSeenServices(found)) = api.cluster.call(call, caller).await {
-            never_seen.extend(found);
+        match api.cluster.call(call, caller).await {
+            Ok(CallOutcome::NeverSeenServices(found)) => never_seen.extend(found),
+            // If the server will not say, the names are reported, so that no service is overlooked.
+            Ok(_) | Err(ClusterError::Denied(_) | ClusterError::UnknownRequest) => {}
+            Err(_) => return None,
         }
     }
-    never_seen
+    Some(never_seen)
 }
 
 /// Tells the leader that this agent is stopping, so that it does not count as silent. Call this
@@ -99,8 +104,20 @@ pub async fn send(api: &Api, report: Report) -> Delivery {
         has_notes: false,
         json: report.into_json().into(),
     };
+    let for_older_servers = Signal::ReportUnordered(Box::new(UnorderedReport {
+        reporter: message.reporter.clone(),
+        json: message.json.clone(),
+        is_all_clear: message.is_all_clear,
+    }));
     let signal = Signal::ReportOutcomes(Box::new(message));
-    match api.cluster.signal(signal, Caller::Anonymous).await {
+    let mut outcome = api.cluster.signal(signal, Caller::Anonymous).await;
+    if matches!(outcome, Err(ClusterError::UnknownRequest)) {
+        outcome = api
+            .cluster
+            .signal(for_older_servers, Caller::Anonymous)
+            .await;
+    }
+    match outcome {
         Ok(SignalOutcome::Done) => Delivery::Accepted,
         Ok(_) | Err(ClusterError::UnknownRequest) => Delivery::Refused,
         Err(_) => Delivery::Failed,

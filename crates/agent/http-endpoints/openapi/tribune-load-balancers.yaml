@@ -891,14 +891,16 @@ components:
     LoadBalancerReceipt:
       type: object
       description: The response to the report of a separate load balancer.
-      required: [Delivery, Inquiries]
+      required: [IsAccepted, IsRefused, Inquiries]
       properties:
-        Delivery:
-          type: string
+        IsAccepted:
+          type: boolean
+          description: True if the leader has the report.
+        IsRefused:
+          type: boolean
           description: >-
-            `accepted` if the leader has the report, and `failed` if it has not answered.
-            `refused` if the servers do not accept reports for now, for example because they are
-            too old.
+            True if the servers do not accept reports for now, for example because they are too
+            old.
         Inquiries:
           type: array
           items:

@@ -907,7 +907,7 @@ components:
           items:
             $ref: '#/components/schemas/StaleInstance'
           description: The instances whose agents cannot update the catalog.
-        Probe:
+        ProbeSteps:
           type: array
           items:
             $ref: '#/components/schemas/ProbeStep'
@@ -1046,7 +1046,8 @@ components:
           type: string
           description: >-
             The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-lookups`,
-            `api-access`, `api-connections`, `route`, `mesh-calls` or `consul-agent`. Or the job:
+            `api-access`, `api-connections`, `route`, `mesh-calls` or `consul-agent`. For a
+            background job, one of:
             `listener`, `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`,
             `reload`, `certificate`, `balancer-updates`, `proxy-updates`, `file-sync` or `watch`.
             Later versions may add parts.

@@ -67,13 +67,11 @@ pub async fn report(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 
     let delivery = timeout(LEADER_WAIT_MAX, outcome_reports::send(&api, report)).await;
-    let receipt = Receipt {
-        delivery: delivery.unwrap_or(Delivery::Failed),
-        inquiries: match permissions {
-            Some(_) => balancers.take_inquiries(&sender),
-            None => Vec::new(),
-        },
+    let inquiries = match permissions {
+        Some(_) => balancers.take_inquiries(&sender),
+        None => Vec::new(),
     };
+    let receipt = Receipt::new(delivery.unwrap_or(Delivery::Failed), inquiries);
     Ok(Reply::json(&receipt, api.layout(&call.params)))
 }
 

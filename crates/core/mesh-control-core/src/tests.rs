@@ -260,7 +260,7 @@ fn a_proxy_does_not_hang_while_its_heartbeats_cannot_arrive() {
 }
 
 #[test]
-fn a_silent_connection_is_no_fault_once_the_proxy_has_opened_a_new_one() {
+fn a_silent_connection_is_not_a_fault_once_the_proxy_has_opened_a_new_one() {
     let (mut roster, _, old) = with_proxy();
     roster.confirm(old.version, None, 0);
     roster.note_alive(old.version, 100);
@@ -268,6 +268,7 @@ fn a_silent_connection_is_no_fault_once_the_proxy_has_opened_a_new_one() {
 
     roster.admit(applicant(), 120, 1 << 40).unwrap();
     assert!(roster.faults(121).is_empty() && roster.failures(121).is_empty());
+    assert!(roster.authorized(121).contains("proxy"));
 }
 
 #[test]

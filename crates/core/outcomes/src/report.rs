@@ -13,7 +13,7 @@ use crate::server_notes::ServerNotes;
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
 /// The most unresolved names in one report. Clients can invent any number of them.
-const UNRESOLVED_NAMES_MAX: usize = 8;
+const UNRESOLVED_NAMES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

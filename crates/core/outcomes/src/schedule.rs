@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::activity::Activity;
 use crate::report::Report;
 
@@ -17,8 +15,7 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const ALL_CLEAR_TIME: Duration = Duration::from_secs(12);
 
 /// What happened to a report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
     Accepted,
     /// Nobody answered, so the report is sent again soon.

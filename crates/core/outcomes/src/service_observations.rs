@@ -16,7 +16,7 @@ pub struct ServiceObservations {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stale_instances: Vec<StaleInstance>,
     /// The steps of the probe, if the request has asked for one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "ProbeSteps", skip_serializing_if = "Vec::is_empty")]
     pub probe: Vec<ProbeStep>,
 }
 

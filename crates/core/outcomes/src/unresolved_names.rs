@@ -12,7 +12,8 @@ use crate::report::ActivityReport;
 
 /// The most names that an agent asks a server about at once.
 pub const ASKED_NAMES_MAX: usize = 256;
-/// A service may still be registered, so the question is repeated, with a pause that doubles.
+/// A service with such a name may be registered later, so the agent asks again, and doubles the
+/// pause each time.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
@@ -23,14 +24,14 @@ pub struct UnresolvedNames {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct NameState {
-    is_reported: bool,
+    should_report: bool,
     ask_at: Duration,
     pause: Duration,
 }
 
 impl UnresolvedNames {
     /// Notes the unresolved names in `activities`, and removes those that should not be reported.
-    pub fn filter(&mut self, activities: &mut Vec<ActivityReport>) {
+    pub fn track_and_filter(&mut self, activities: &mut Vec<ActivityReport>) {
         let mut current = SortedMap::new();
         activities.retain(|row| {
             if !row.is_unresolved_name() {
@@ -44,13 +45,13 @@ impl UnresolvedNames {
             }
             let state = known.unwrap_or_default();
             current.insert(name.clone(), state);
-            state.is_reported
+            state.should_report
         });
         self.names = current;
     }
 
     /// Returns the names that the agent should ask a server about now.
-    pub fn due(&self, now: Duration) -> Vec<String> {
+    pub fn names_to_ask_about(&self, now: Duration) -> Vec<String> {
         let due = self.names.iter().filter(|(_, state)| state.ask_at <= now);
         let names = due.map(|(name, _)| name.clone());
         names.take(ASKED_NAMES_MAX).collect()
@@ -60,7 +61,7 @@ impl UnresolvedNames {
     pub fn record_answer(&mut self, now: Duration, asked: &[String], never_seen: &[String]) {
         for name in asked {
             if let Some(state) = self.names.get_mut(name) {
-                state.is_reported = !never_seen.contains(name);
+                state.should_report = !never_seen.contains(name);
                 state.pause = (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
                 state.ask_at = now + state.pause;
             }
@@ -92,7 +93,7 @@ mod tests {
             ..empty_lookups("vanished")
         };
         let mut rows = vec![empty_lookups("com"), empty_lookups("removed"), vanished];
-        names.filter(&mut rows);
+        names.track_and_filter(&mut rows);
         rows.into_iter().map(|row| row.activity.service).collect()
     }
 
@@ -101,7 +102,7 @@ mod tests {
         let mut names = UnresolvedNames::default();
         assert_eq!(reported(&mut names), ["vanished"]);
 
-        let asked = names.due(Duration::ZERO);
+        let asked = names.names_to_ask_about(Duration::ZERO);
         assert_eq!(asked, ["com", "removed"]);
         names.record_answer(Duration::ZERO, &asked, &["com".to_owned()]);
         assert_eq!(reported(&mut names), ["removed", "vanished"]);
@@ -114,7 +115,7 @@ mod tests {
         for second in 0..1000 {
             let now = Duration::from_secs(second);
             reported(&mut names);
-            let asked = names.due(now);
+            let asked = names.names_to_ask_about(now);
             if !asked.is_empty() {
                 names.record_answer(now, &asked, &asked);
                 asked_at.push(second);

@@ -104,11 +104,34 @@ pub struct FrontDoorList<T> {
 }
 
 /// The response of [`REPORT_PATH`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct Receipt {
-    pub delivery: Delivery,
+    /// True if the leader has the report.
+    is_accepted: bool,
+    /// True if the servers will not accept reports for now, for example because they are too old.
+    is_refused: bool,
     pub inquiries: Vec<OpenInquiry>,
+}
+
+impl Receipt {
+    pub fn new(delivery: Delivery, inquiries: Vec<OpenInquiry>) -> Receipt {
+        Receipt {
+            is_accepted: delivery == Delivery::Accepted,
+            is_refused: delivery == Delivery::Refused,
+            inquiries,
+        }
+    }
+
+    pub fn delivery(&self) -> Delivery {
+        if self.is_accepted {
+            Delivery::Accepted
+        } else if self.is_refused {
+            Delivery::Refused
+        } else {
+            Delivery::Failed
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

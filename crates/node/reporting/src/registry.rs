@@ -83,7 +83,7 @@ impl Outcomes {
     pub fn report(&self, reporter: Reporter) -> Report {
         let mut activities = self.activities();
         let mut registry = self.registry();
-        registry.unresolved_names.filter(&mut activities);
+        registry.unresolved_names.track_and_filter(&mut activities);
         let balancers = registry.balancers.values().cloned().collect();
         Report::new(reporter, activities, balancers)
     }
@@ -91,7 +91,7 @@ impl Outcomes {
     /// Returns the unresolved names that the agent should ask a server about now.
     pub fn names_to_ask_about(&self) -> Vec<String> {
         let now = self.now();
-        self.registry().unresolved_names.due(now)
+        self.registry().unresolved_names.names_to_ask_about(now)
     }
 
     /// Records which of the `asked` names the server has never seen. The others are then reported.

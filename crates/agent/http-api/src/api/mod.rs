@@ -32,7 +32,6 @@ use tribune_http_server::params::Params;
 use tribune_local_services::Local;
 use tribune_mesh_control::{MeshControl, MeshMemory, MeshSettings};
 use tribune_mesh_control_core::AgentFacts;
-use tribune_reporting::TrackerTable;
 use tribune_send_sync::SendSync;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::filter::FilterError;
@@ -47,6 +46,7 @@ use crate::api::budgets::Budgets;
 use crate::api::cached_reads::CachedReads;
 use crate::api::fragments::Fragments;
 use crate::dispatch::outcomes::RequestOutcomes;
+use crate::lookup_outcomes::LookupTrackers;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};
@@ -88,8 +88,7 @@ pub(crate) struct Router {
     pub mux: Mux,
     pub requests: HttpMetrics,
     pub outcomes: RequestOutcomes,
-    /// Counts the lookups of each service that has had an empty one. See `lookup_outcomes`.
-    pub lookups: TrackerTable<String>,
+    pub lookups: LookupTrackers,
     /// The tasks that read and discard the rest of the bodies of refused requests.
     pub lingering: TaskTracker,
 }
@@ -127,7 +126,7 @@ impl Api {
         let requests =
             HttpMetrics::new(monitoring.telemetry.registry(), &config.node.name, patterns);
         let outcomes = RequestOutcomes::new(&monitoring.outcomes, routes);
-        let lookups = TrackerTable::new(&monitoring.outcomes);
+        let lookups = LookupTrackers::new(&monitoring.outcomes);
         Api {
             response_headers: response_headers(&config),
             config,

@@ -349,9 +349,9 @@ impl<'a, T: Default> Read<'a, T> {
         T: AsRef<[R]>,
     {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        if let Some(service) = whole_service(&self.query) {
+        if let Some(service) = unfiltered_service_name(&self.query) {
             let is_empty = self.with_rows(&shared, |rows| rows.as_ref().is_empty());
-            // A blocking query may be waiting for a service that nobody needs at present.
+            // A blocking query may only be watching for the service, so it has not failed.
             let is_blocking = self.options.read.wait.is_some();
             if !is_empty {
                 lookup_outcomes::count_found(self.api, service);
@@ -435,7 +435,7 @@ impl<'a, T: Default> Read<'a, T> {
 }
 
 /// Returns the service whose instances `query` asks for, unless it selects only a part of them.
-fn whole_service(query: &CatalogQuery) -> Option<&str> {
+fn unfiltered_service_name(query: &CatalogQuery) -> Option<&str> {
     let Catalog::Service(read) = &query.what else {
         return None;
     };

@@ -30,12 +30,12 @@ const NOT_UPGRADED: &str = "a server runs an older version that does not support
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let all = api.cluster.read(query::mutes(), options.read.clone()).await;
-    // A server that is too old to know a query has no such mutes.
+    // A server that does not know one of these queries cannot have stored such mutes.
     let all = match all {
         Err(ClusterError::UnknownRequest) => Vec::new(),
         rows => rows?.to_vec(),
     };
-    let of_warnings = match api.cluster.read(query::warning_mutes(), options.read).await {
+    let warning_mutes = match api.cluster.read(query::warning_mutes(), options.read).await {
         Err(ClusterError::UnknownRequest) => Vec::new(),
         rows => rows?.to_vec(),
     };
@@ -44,7 +44,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mutes: Vec<Mute> = all
         .iter()
         .filter(|row| !row.is_past_end_date(now_ms))
-        .map(|row| describe(row, of_warnings.contains(row)))
+        .map(|row| describe(row, warning_mutes.contains(row)))
         .collect();
     Ok(Reply::json(&mutes, api.layout(&call.params)))
 }
@@ -66,17 +66,15 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     set.validate()
         .map_err(|error| HttpError::bad(error.to_string()))?;
 
-    let warnings_only = is_warning_now(&api, &write.caller, &id).await?;
-    let command = if warnings_only {
-        SystemCommand::MuteWarning(Box::new(set))
-    } else {
-        SystemCommand::Mute(Box::new(set))
-    };
     let read = Read {
         datacenter: write.datacenter.clone(),
         ..Read::of(&write.caller)
     };
-    propose(&api, command, write).await?;
+    let warnings_only =
+        is_warning_now(&api, &write.caller, &id).await? && mute_warning(&api, &set, &write).await?;
+    if !warnings_only {
+        propose(&api, SystemCommand::Mute(Box::new(set)), write).await?;
+    }
     // The leader has chosen the dates and the author, so read them back.
     let rows = api.cluster.read(query::mutes(), read).await?;
     match rows.iter().find(|row| row.id == id) {
@@ -112,6 +110,16 @@ async fn is_warning_now(api: &Api, caller: &Caller, id: &str) -> Result<bool, Ht
     let mut problems = diagnosis.problems.iter();
     let problem = problems.find(|problem| problem.id.eq_ignore_ascii_case(id));
     Ok(problem.is_some_and(|problem| problem.severity == Severity::Warning))
+}
+
+/// Stores a mute that is limited to warnings. Returns false if a server is too old for that.
+async fn mute_warning(api: &Api, set: &MuteSet, write: &Write) -> Result<bool, HttpError> {
+    let command = SystemCommand::MuteWarning(Box::new(set.clone()));
+    match propose(api, command, write.clone()).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.status == StatusCode::NOT_IMPLEMENTED => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 fn requested_id(call: &Call) -> Result<String, HttpError> {

@@ -122,10 +122,11 @@ impl Channel {
                 return Delivery::Failed;
             }
         };
+        let delivery = receipt.delivery();
         for inquiry in receipt.inquiries {
             let _ = self.inquiries.try_send(inquiry);
         }
-        receipt.delivery
+        delivery
     }
 }
 

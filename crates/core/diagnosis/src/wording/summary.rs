@@ -78,9 +78,6 @@ pub(super) fn summary(problem: &Problem) -> String {
         RequestsFailing if problem.part == Some(Part::Dns) => {
             format!("DNS lookups of {service} fail on {nodes}.")
         }
-        RequestsFailing if problem.part == Some(Part::ApiLookups) => {
-            format!("API lookups of {service} fail on {nodes}.")
-        }
         RequestsFailing => format!("Requests for {service} fail at a load balancer on {nodes}."),
         ServiceFailing if is_unavailable => format!("{service} has no healthy instance."),
         ServiceFailing => format!("{share} {} not pass.", verb("does", "do")),

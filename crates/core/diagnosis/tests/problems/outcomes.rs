@@ -230,7 +230,7 @@ fn a_service_is_missing_while_callers_ask_for_it_unless_it_never_existed() {
 }
 
 #[test]
-fn an_empty_list_from_the_api_is_no_problem_while_the_service_has_instances() {
+fn an_empty_list_from_the_api_is_not_a_problem_while_the_service_has_instances() {
     let mut world = World::formed();
     world.set_instance("n1", "shop", "passing");
     world

@@ -78,8 +78,7 @@ impl Member {
     pub fn is_authorized(&self, now_s: u64) -> bool {
         !self.connections.is_empty()
             && self
-                .connections
-                .values()
+                .current_connections(now_s)
                 .all(|connection| !connection.status.is_revoked && !connection.is_hung(now_s))
     }
 
@@ -115,7 +114,7 @@ impl Member {
         failures?.into_iter().next()
     }
 
-    /// Leaves out the silent connections that a newer one has replaced. After an outage of the
+    /// Returns the newest connection, and any older ones that still respond. After an outage of the
     /// network, the agent can take minutes to notice that the proxy has closed its old connection.
     fn current_connections(&self, now_s: u64) -> impl Iterator<Item = &Connection> {
         let newest = self.connections.keys().last();

@@ -16,7 +16,7 @@ use tribune_state::level::{LEVEL_HISTORY, LEVEL_OUTCOMES, Level};
 use tribune_state::{Caller, Command, Index, Source, Stamp};
 
 pub use self::error::ClusterError;
-pub use self::outcomes::{HeldOutcomes, OutcomeReport, ReportOrder};
+pub use self::outcomes::{HeldOutcomes, OutcomeReport, ReportOrder, UnorderedReport};
 pub use self::priority::Priority;
 pub use self::signal::{
     Election, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome, TokenReports,

@@ -23,7 +23,7 @@ impl OutcomeReport {
     pub const JSON_BYTES_MAX: usize = 48 << 10;
 }
 
-/// An [`OutcomeReport`] as a release with `LEVEL_OUTCOMES` sends it.
+/// The older form of [`OutcomeReport`], which is used until all servers know the newer one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UnorderedReport {
     pub reporter: String,

@@ -93,7 +93,7 @@ pub enum Signal {
     /// Returns statistics on the calls between services: counts, latencies, how they changed over
     /// time, and which pairs of services are failing. This is a more detailed form of `Traffic`.
     Calls(PairSelection),
-    /// The form of `ReportOutcomes` that older agents send.
+    /// The older form of `ReportOutcomes`.
     ReportUnordered(Box<UnorderedReport>),
     /// Returns the reports that `ReportOutcomes` has stored.
     Outcomes,
@@ -123,6 +123,7 @@ impl Signal {
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
             Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
             Signal::ReportUnordered(_) | Signal::Outcomes | Signal::Time => LEVEL_OUTCOMES,
+            // Ordered reports were added in the same level as the mutes of warnings.
             Signal::ReportOutcomes(_) => LEVEL_WARNING_MUTES,
         }
     }

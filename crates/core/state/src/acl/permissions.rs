@@ -115,6 +115,13 @@ impl Permissions {
             && self.allows(Resource::Node.read("").and_below())
     }
 
+    /// True if the caller may read the service under this name, and under its name in lower case.
+    /// The catalog ignores case and rules do not, so capitals would otherwise get past a `deny`.
+    pub fn reads_service_ignoring_case(&self, name: &str) -> bool {
+        self.allows(Resource::Service.read(name))
+            && self.allows(Resource::Service.read(&name.to_lowercase()))
+    }
+
     /// Returns an id that is equal for equal permissions. Use it as a cache key instead of
     /// `Permissions`, which would keep the compiled rules in memory.
     pub fn id(&self) -> PermissionsId {

@@ -115,7 +115,7 @@ pub enum MuteScope {
     Warnings,
 }
 
-/// A mute with its scope. In entries and snapshots, the variant that holds a mute gives its scope.
+/// The scope is not stored as a field: log entries and snapshots have one variant for each scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopedMute {
     pub row: Arc<MuteRow>,

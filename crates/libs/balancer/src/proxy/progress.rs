@@ -186,7 +186,7 @@ pub struct ServedResponse {
 
 impl ServedResponse {
     /// Counts a TCP connection that has just reached its instance. It is treated like a stream.
-    pub(super) fn of_connection(tally: Arc<Tally>) -> ServedResponse {
+    pub(super) fn count_connection(tally: Arc<Tally>) -> ServedResponse {
         tally.count_served();
         ServedResponse {
             sample_number: tally.sample_number(),

@@ -109,15 +109,15 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
     carry(client, instance, None, served).await;
 }
 
-/// Counts a connection that has reached an instance, or has ended with `refusal`. The result lets a
-/// connection that was counted as served fail after all.
+/// Counts a connection that has reached an instance, or has ended with `refusal`. Returns a handle
+/// with which a served connection can later be counted as failed.
 fn count(tally: Option<Arc<Tally>>, refusal: Option<&Refusal>) -> Option<ServedResponse> {
     let tally = tally?;
     if let Some(fault) = refusal.and_then(Refusal::fault) {
         tally.count_failed(fault);
         return None;
     }
-    Some(ServedResponse::of_connection(tally))
+    Some(ServedResponse::count_connection(tally))
 }
 
 /// Copies bytes between a client and its instance, until the connection ends.
@@ -135,13 +135,11 @@ async fn carry(
     let client_probe = socket_of(&client).probe();
     let instance_probe = instance_probe(&instance.stream);
 
-    // A client that leaves without sending anything has only tested the port, so it does not matter
-    // how the instance ends that connection.
-    let is_port_test = Cell::new(None);
+    // Once the client has closed the connection, as a port check does at once, it does not matter
+    // how the instance ends it.
+    let has_client_closed = Cell::new(false);
     let client = WatchedReads::new(client, |result| {
-        if is_port_test.get().is_none() {
-            is_port_test.set(Some(!matches!(result, Ok(1..))));
-        }
+        has_client_closed.set(!matches!(result, Ok(1..)));
     });
     // An instance can reject a connection after accepting it, which only the first read shows.
     let mut awaits_first_read = true;
@@ -153,7 +151,7 @@ async fn carry(
             exchange.note_acceptance(result.is_ok());
         }
         if result.is_err()
-            && is_port_test.get() != Some(true)
+            && !has_client_closed.get()
             && let Some(served) = &served
         {
             served.note_fault(fault_of_rejection(&instance.target));

@@ -6,7 +6,7 @@ use serde_json::json;
 use tribune_testkit::AgentCommand;
 use tribune_testkit::consul_agent::ConsulAgent;
 
-use super::{Observer, error_of, grant, secret, with_steady_client};
+use super::{Observer, error_of, grant, register_web, secret, with_steady_client};
 use crate::program_path;
 use crate::support::calls::{CLOSED, send};
 
@@ -49,6 +49,34 @@ fn one_refused_program_is_noticed_among_many_that_work() {
         );
         assert_eq!(observer.failing("api-access").unwrap().len(), 1);
         assert!(observer.failing("http-api").unwrap().is_empty());
+    });
+}
+
+#[test]
+fn a_lookup_that_its_token_empties_is_a_refusal() {
+    let agent = AgentCommand::dev(program_path())
+        .config(CLOSED)
+        .start()
+        .unwrap();
+    let http = agent.http;
+    register_web(http, "root", 80, "passing");
+    let token = grant(http, r#"service "web" { policy = "read" }"#);
+    let lookup = || {
+        drop(send(
+            http,
+            secret(&token),
+            "GET",
+            "/v1/health/service/web",
+            "",
+        ))
+    };
+    with_steady_client(lookup, || {
+        let row = Observer::at(http, "root").await_failure("api-access", "permission-denied");
+        assert_eq!(
+            error_of(&row),
+            "a request from 127.0.0.1 got an empty list of instances, \
+             because its token may not read any node"
+        );
     });
 }
 

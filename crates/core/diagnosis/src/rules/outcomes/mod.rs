@@ -4,8 +4,8 @@
 //! points to it, and a failure without a known cause is still a problem.
 //!
 //! Invariant: every current failure that a viewer may see leads to a finding, here or in the rules
-//! for clocks and proxies. The exceptions are empty answers that show no problem, denied calls,
-//! and refused reports of balancers, which are a caveat.
+//! for clocks and proxies. The exceptions are the empty lookups that `requests` ignores, denied
+//! calls, and refused reports of balancers, which are a caveat.
 
 pub(super) mod agents;
 pub(super) mod requests;

@@ -40,7 +40,8 @@ pub(super) fn is_for_service(failing: &FailingActivity<'_>) -> bool {
     !activity.service.is_empty() && (is_proxied || activity.part.is_lookup())
 }
 
-/// Returns `None` for lookups whose empty answers show no problem.
+/// Returns `None` for the lookups of a name that never existed, and for the API lookups of a
+/// service that may have instances.
 fn finding_for(failing: &FailingActivity<'_>, evidence: &Evidence<'_>) -> Option<Finding> {
     let activity = failing.activity;
     let service = ServiceName::from(activity.service.as_str()).folded();
@@ -84,11 +85,16 @@ fn without_instance(
     evidence: &Evidence<'_>,
 ) -> Option<Finding> {
     let part = failing.activity.part;
-    if evidence.catalog.instances(&service).total > 0 {
-        // Deployment scripts poll the API until an instance passes, so the checks decide here.
-        if part == Part::ApiLookups {
-            return None;
-        }
+    let has_instances = evidence.catalog.instances(&service).total > 0;
+    // Only a viewer who can see every node can know that a service has no instance.
+    let sees_all =
+        evidence.viewer.reads_all(Resource::Node) && !evidence.viewer.audience.blocks_catalog;
+    // Deployment scripts poll the API until an instance passes, so an empty list is normal while
+    // the service exists. The rules for checks report an unhealthy service.
+    if part == Part::ApiLookups && (has_instances || !sees_all) {
+        return None;
+    }
+    if has_instances {
         explain_by_catalog(&mut finding, failing, service, evidence);
         return Some(finding);
     }
@@ -97,8 +103,7 @@ fn without_instance(
     if part.is_lookup() && !has_existed {
         return None;
     }
-    // Say that the service is missing only to a viewer who can see every node.
-    if evidence.viewer.reads_all(Resource::Node) && !evidence.viewer.audience.blocks_catalog {
+    if sees_all {
         finding.kind = ProblemKind::ServiceMissing;
         finding.reason = why_missing(&service, evidence);
         if let Reason::NodeLeft { node } = &finding.reason {

@@ -162,8 +162,11 @@ fn a_tcp_connection_fails_if_its_instance_resets_it_unless_it_only_tests_the_por
     let cases = [(&b""[..], None), (b"PING", Some(FaultKind::ConnectionLost))];
     for (request, expected) in cases {
         let mut stream = world.connect();
-        stream.write_all(request).unwrap();
-        let _ = stream.shutdown(std::net::Shutdown::Write);
+        if request.is_empty() {
+            stream.shutdown(std::net::Shutdown::Write).unwrap();
+        } else {
+            stream.write_all(request).unwrap();
+        }
         let _ = stream.read_to_end(&mut Vec::new());
 
         let traffic = next_traffic(&world);

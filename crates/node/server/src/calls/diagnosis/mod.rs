@@ -32,7 +32,6 @@ use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_outcomes::{ASKED_NAMES_MAX, ActivityList};
 use tribune_replica::blocking_reads::ServerAccess as _;
 use tribune_state::Permissions;
-use tribune_state::acl::Resource;
 
 use self::answers::Answers;
 use self::notes::Topic;
@@ -105,8 +104,7 @@ pub(super) async fn never_seen(
     let history = diagnosis_state(server).memory.lock().await.history.clone();
     names.truncate(ASKED_NAMES_MAX);
     names.retain(|name| {
-        let is_readable = permissions.allows(Resource::Service.read(name));
-        is_readable && !history.has_seen(&name.as_str().into())
+        permissions.reads_service_ignoring_case(name) && !history.has_seen(&name.as_str().into())
     });
     names
 }
