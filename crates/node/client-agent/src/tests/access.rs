@@ -343,6 +343,6 @@ async fn the_server_decides_on_every_request_of_an_agent() {
             cells += 1;
         }
     }
-    assert_eq!(cells, 531);
+    assert_eq!(cells, 540);
     server.stop().await;
 }

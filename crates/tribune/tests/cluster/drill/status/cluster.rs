@@ -217,7 +217,7 @@ impl Cluster {
         self.path(&host.node())
     }
 
-    /// Sets how far the clock of a host is ahead. Its processes notice that within a second.
+    /// Sets how far the clock of a host is ahead. Its processes notice that within two seconds.
     pub fn set_clock(&self, host: Host, seconds: i64) -> Result<()> {
         let draft = self.path("clock");
         fs::write(&draft, format!("{seconds:+}\n"))?;

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fmt, io};
 
 use anyhow::{Context as _, Result, ensure};
@@ -29,6 +30,8 @@ pub const FAULTS: &[(&str, Draw)] = &[
 
 /// Two minutes, an hour, four days and more than a year.
 const CLOCK_SHIFTS_S: [i64; 4] = [120, 3600, 4 * 86_400, 400 * 86_400];
+/// How long a process may keep its shifted clock, because libfaketime caches it in whole seconds.
+const CLOCK_CACHE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The anonymous token cannot be deleted.
 const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 /// The names of the files that fill a disk, and that keep a removed file.
@@ -152,7 +155,10 @@ impl Fault {
             Fault::FillDisk(host) => fs::remove_file(cluster.disk(*host).join(FILLER))?,
             Fault::Kill(_) | Fault::Terminate(_) => {}
             Fault::Pause(program) => cluster.process(&program.name)?.signal(Signal::CONT)?,
-            Fault::ShiftClock { host, .. } => cluster.set_clock(*host, 0)?,
+            Fault::ShiftClock { host, .. } => {
+                cluster.set_clock(*host, 0)?;
+                std::thread::sleep(CLOCK_CACHE_TIME_MAX);
+            }
             Fault::RemoveFile { host, path, then } => {
                 let disk = cluster.disk(*host);
                 let path = disk.join(path);

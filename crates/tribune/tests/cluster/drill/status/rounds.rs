@@ -22,8 +22,8 @@ use crate::drill::rng::SeededRng;
 
 /// A fault lasts at least this long, so that requests that hang have time to fail.
 const FAULT_TIME_MIN: Duration = Duration::from_secs(7);
-/// A fault that shows no effect for this long is harmless.
-const HARMLESS_TIME: Duration = Duration::from_secs(12);
+/// A fault that shows no effect for this long is harmless. `status` may take as long to report one.
+const HARMLESS_TIME: Duration = Duration::from_secs(15);
 /// A fault is not harmless while a client has failed this recently, even if only now and then.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 /// A reported fault is settled once the report has not changed for this long.
