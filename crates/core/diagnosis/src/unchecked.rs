@@ -93,8 +93,8 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
     unchecked
 }
 
-/// Returns the gaps that must not page anybody: those of an upgrade or an election, and balancers
-/// that work without the permission to report.
+/// Returns the gaps that must not page anybody. An upgrade or an election causes them, or a
+/// balancer that works without the permission to report.
 pub(crate) fn caveats(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Unchecked> {
     let mut caveats = Vec::new();
     if let Some(reason) = why_not_fetched(facts)

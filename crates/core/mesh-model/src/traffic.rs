@@ -149,7 +149,7 @@ pub struct PairFailure {
     pub failing_since: String,
     /// How the calls fail, in English.
     pub cause: String,
-    /// The same for programs. An older agent does not send it.
+    /// The cause as a code, for programs. An older agent does not send it.
     #[serde(default)]
     pub cause_code: Option<CallFailure>,
 }

@@ -13,7 +13,7 @@ const PAUSES_MAX: usize = 16;
 const OVERDUE_PAUSES: u32 = 3;
 const OVERDUE_TIME_MIN: Duration = Duration::from_secs(5);
 const OVERDUE_TIME_MAX: Duration = Duration::from_secs(60);
-/// The same limit once requests succeed again, so that a repair shows soon.
+/// The longest wait for the next failure once requests succeed again, so that a repair shows soon.
 const OVERDUE_TIME_WITH_SUCCESSES_MAX: Duration = Duration::from_secs(20);
 /// How many good samples it takes to believe in a repair, if all earlier ones had failures.
 const REPAIR_SAMPLES_MIN: u32 = 2;

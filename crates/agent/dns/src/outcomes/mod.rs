@@ -448,8 +448,8 @@ pub enum FetchError {
     Unanswered(String),
 }
 
-/// Returns the cause of an empty answer and a description of it, or `None` if it is no failure.
-/// `service` is the registered name, and `permissions` are those of the DNS token, if known.
+/// Returns the cause of an empty answer and a description of it, or `None` if it is normal.
+/// `service` is the registered name, and `permissions` belong to the DNS token, if known.
 fn why_empty(
     selection: &Selection,
     service: &str,

@@ -221,7 +221,11 @@ impl Forwarder {
                 }
             }
         }
-        self.tracker.record(last_failure.filter(|_| !is_served));
+        if is_served {
+            self.tracker.succeeded();
+        } else {
+            self.tracker.record(last_failure);
+        }
 
         let was_failing = self.is_failing.swap(is_failing, Ordering::Relaxed);
         if was_failing != is_failing {

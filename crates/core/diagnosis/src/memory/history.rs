@@ -73,7 +73,7 @@ impl History {
     }
 
     /// Notes what is no longer broken, and returns the repairs that the other servers must learn
-    /// of. `findings` must be those of all rules, before folding.
+    /// of. `findings` must come from all rules, before folding.
     pub(crate) fn observe_repairs(&mut self, findings: &[Finding], facts: &Facts) -> Vec<Repair> {
         self.repairs
             .observe(findings, &facts.outcomes.repairs, facts.now_ms)

@@ -119,7 +119,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Problem {
-    /// The same on every server. It changes only if problems of several nodes become one.
+    /// Every server gives a problem the same ID, until the problems of several nodes become one.
     #[serde(rename = "ID")]
     pub id: String,
     pub kind: ProblemKind,

@@ -285,17 +285,17 @@ fn after_an_election_a_failure_counts_only_if_it_happens_again() {
 #[test]
 fn a_server_that_has_missed_a_cause_does_not_report_its_aftermath() {
     let token = TokenUse::Balancer;
-    let [mut witness, mut other] = [World::formed(), World::formed()];
-    for world in [&mut witness, &mut other] {
+    let [mut observer, mut other] = [World::formed(), World::formed()];
+    for world in [&mut observer, &mut other] {
         world.report("n1", Part::Route, "shop", Cause::TokenNotFound { token });
     }
-    witness.report("n1", Part::BalancerUpdates, "", Cause::Unknown);
-    assert_eq!(witness.ids(), ["balancer-failing/n1/name"]);
-    assert_eq!(witness.repairs_to_share, []);
-    witness.outcomes.reports.pop();
-    witness.expect(&[]);
+    observer.report("n1", Part::BalancerUpdates, "", Cause::Unknown);
+    assert_eq!(observer.ids(), ["balancer-failing/n1/name"]);
+    assert_eq!(observer.repairs_to_share, []);
+    observer.outcomes.reports.pop();
+    observer.expect(&[]);
 
-    other.outcomes.repairs = witness.repairs_to_share;
+    other.outcomes.repairs = observer.repairs_to_share;
     other.expect(&[]);
     assert_eq!(other.repairs_to_share, []);
 

@@ -42,8 +42,8 @@ impl From<&UnorderedReport> for OutcomeReport {
     }
 }
 
-/// The place of a report among those of its reporter. A report can overtake an earlier one, which
-/// a server that hangs passes on much later.
+/// Orders the reports of one reporter. A report can overtake an earlier one, if a server hangs and
+/// passes the earlier one on much later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct ReportOrder {
     /// A random number for one reporter, which changes when its agent restarts.

@@ -71,7 +71,7 @@ pub(super) struct Listing<'a> {
 /// What is needed to tell the pending rows from those with a check that has really failed.
 struct PendingSelection<'a> {
     checks: PendingChecks<'a>,
-    /// The same as `Listing::failing`, but without the pending checks.
+    /// The checks in `Listing::failing` that are not pending.
     failed: Failures<'a>,
 }
 

@@ -210,7 +210,7 @@ impl ServedResponse {
         if self.sample_number == self.tally.sample_number() {
             self.tally.count_failed_late(fault);
         } else {
-            // Its success has been reported already, and must not be taken from newer requests.
+            // An earlier sample has counted this response as served, so subtract no newer one.
             self.tally.count_failed(fault);
         }
     }

@@ -1,7 +1,7 @@
 //! Probes whether the other datacenters answer requests. Gossip between datacenters takes most of a
 //! minute to notice an outage, and says nothing about a datacenter's leader or its server port.
 //!
-//! A datacenter that answers is also asked for those of its conflicts that affect this one.
+//! A datacenter that answers is also asked which of its conflicts affect this one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
