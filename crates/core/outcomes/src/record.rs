@@ -91,7 +91,10 @@ impl Record {
         let recent_since = streak.last_at().saturating_sub(RECENT_TIME);
         let recent = self.counts_since(recent_since.max(streak.first_at()));
         let is_problem = if self.activity.part.is_job() {
-            age >= STREAK_TIME_MIN
+            // A job that keeps trying must fail once more, because the fault may just have ended.
+            let length = streak.last_at().saturating_sub(streak.first_at());
+            let pause = now.saturating_sub(streak.last_at());
+            length >= STREAK_TIME_MIN || pause >= STREAK_TIME_MIN
         } else {
             let has_little_traffic = recent.attempts < RELIABLE_ATTEMPTS_MIN;
             let fails_often = is_frequent(recent)
@@ -207,6 +210,13 @@ mod tests {
     #[test]
     fn lasting_failures_are_a_problem_until_the_next_one_is_overdue() {
         assert_eq!(verdicts(Part::Route, "o5555555......"), "------FFFFFF--");
+    }
+
+    #[test]
+    fn a_job_is_failing_once_a_retry_confirms_it_or_no_retry_comes() {
+        assert_eq!(verdicts(Part::Certificate, "xx.x..o.."), "---------");
+        assert_eq!(verdicts(Part::Certificate, "xx.x..x.o"), "------FF-");
+        assert_eq!(verdicts(Part::Reload, "x.......o"), "-----FFF-");
     }
 
     #[test]
