@@ -80,6 +80,11 @@ export function remedy({ Code, Token }, problem) {
       );
     case 'invalid-configuration':
       return rich('Correct what the error names on {machine}.', values);
+    case 'not-configured':
+      return rich(
+        'Restore its configuration on {machine}, and reload. If you removed it on purpose, mute this problem.',
+        values,
+      );
     case 'process-hangs':
       if (problem.ServiceID)
         return rich('Restart the proxy {id} on {node}.', {

@@ -94,6 +94,8 @@ export function observedCause({
       });
     case 'invalid-configuration':
       return t('The configuration is not valid.');
+    case 'not-configured':
+      return t('It is no longer in the configuration.');
     case 'process-hangs':
       return t('The process has stopped answering.');
   }
@@ -140,6 +142,8 @@ export function partName(part) {
       return t('keeping a certificate valid');
     case 'balancer-updates':
       return t('updating a load balancer');
+    case 'removed-balancer':
+      return t('a load balancer that was in use');
     case 'proxy-updates':
       return t('updating a proxy');
     case 'file-sync':

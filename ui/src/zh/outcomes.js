@@ -37,6 +37,7 @@ export default {
   'The node was renamed, and its token belongs to the name {name}.':
     '节点已改名，而其令牌属于旧名称 {name}。',
   'The configuration is not valid.': '配置无效。',
+  'It is no longer in the configuration.': '配置中已没有它。',
   'The process has stopped answering.': '进程已停止响应。',
   'DNS lookups': 'DNS 查询',
   'forwarded DNS lookups': '转发的 DNS 查询',
@@ -92,6 +93,7 @@ export default {
   'Routes of front doors': '入口的路由',
   'as seen from {name}': '{name} 所见',
   'connections to the API': '连接 API',
+  'a load balancer that was in use': '此前正在使用的负载均衡器',
   'running a watch': '运行 watch',
   'updating the files of a sync block': '更新 sync 块的文件',
 };

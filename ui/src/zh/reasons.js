@@ -160,6 +160,8 @@ export default {
     '请更正 {machine} 上该文件的所有者或权限。',
   'Give one of the two agents another node_name, and restart it.':
     '请为其中一个 agent 换一个 node_name，然后重启它。',
+  'Restore its configuration on {machine}, and reload. If you removed it on purpose, mute this problem.':
+    '请在 {machine} 上恢复它的配置并重新加载。如果是有意移除的，请静默此问题。',
   'Correct what the error names on {machine}.': '请在 {machine} 上更正错误中指出的内容。',
   'Restart that process on {machine}.': '请重启 {machine} 上的该进程。',
   'Give the load balancer on {machine} a valid token.':

@@ -1049,8 +1049,8 @@ components:
             `api-access`, `api-connections`, `route`, `mesh-calls` or `consul-agent`. For a
             background job, one of:
             `listener`, `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`,
-            `reload`, `certificate`, `balancer-updates`, `proxy-updates`, `file-sync` or `watch`.
-            Later versions may add parts.
+            `reload`, `certificate`, `balancer-updates`, `removed-balancer`, `proxy-updates`,
+            `file-sync` or `watch`. Later versions may add parts.
         Service:
           type: string
           description: >-

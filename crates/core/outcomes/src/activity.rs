@@ -120,6 +120,9 @@ pub enum Part {
     /// The job that keeps a load balancer's routes and instances up to date. The name is the
     /// balancer's address.
     BalancerUpdates,
+    /// The job that notices when a load balancer is removed while it is in use. The name is the
+    /// address that the balancer had.
+    RemovedBalancer,
     /// The job that keeps a mesh proxy's plan and certificate up to date. The name is the proxy's
     /// id.
     ProxyUpdates,
@@ -166,6 +169,7 @@ impl Part {
             | Part::Reload
             | Part::Certificate
             | Part::BalancerUpdates
+            | Part::RemovedBalancer
             | Part::ProxyUpdates
             | Part::FileSync
             | Part::Watch => true,

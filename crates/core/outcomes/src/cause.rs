@@ -107,6 +107,8 @@ pub enum Cause {
     },
     /// A configuration file, an entry or a tag is not valid.
     InvalidConfiguration,
+    /// The configuration no longer has what the activity names.
+    NotConfigured,
     /// A process that the part depends on has stopped answering.
     ProcessHangs,
 

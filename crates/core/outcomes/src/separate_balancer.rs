@@ -53,6 +53,7 @@ fn is_part_of_balancer(part: Part) -> bool {
             | Part::Reload
             | Part::Certificate
             | Part::BalancerUpdates
+            | Part::RemovedBalancer
             | Part::Other
     )
 }

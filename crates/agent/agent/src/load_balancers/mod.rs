@@ -14,13 +14,14 @@ mod lifecycle;
 mod observers;
 pub(crate) mod plain;
 pub(crate) mod ports;
+mod removals;
 mod reporting;
 mod route_trackers;
 mod socket_reuse;
 pub mod status;
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,8 +53,10 @@ pub struct LoadBalancers {
     running: Vec<Running>,
     /// The listeners that are no longer in use, but are still completing their requests.
     draining: Draining,
-    /// Records the outcomes of the running balancers. It is `None` until there is one.
+    /// Records the outcomes of the running balancers. It is `None` until the first `replace`.
     reporting: Option<Reporting>,
+    /// The agent's data directory, if it has one.
+    data_dir: Option<PathBuf>,
 }
 
 /// The program that runs the balancers.
@@ -104,12 +107,16 @@ impl LoadBalancers {
             running: Vec::new(),
             draining: Draining::default(),
             reporting: None,
+            data_dir: None,
         }
     }
 
     pub fn of_agent(handle: Arc<ApiHandle>) -> LoadBalancers {
         let observers = handle.api().monitoring.load_balancers.clone();
-        LoadBalancers::new(Arc::new(InProcess(handle)), observers)
+        LoadBalancers {
+            data_dir: handle.api().config.persistent_dir().map(Path::to_owned),
+            ..LoadBalancers::new(Arc::new(InProcess(handle)), observers)
+        }
     }
 
     /// Opens the new ports, and reads the files of the load balancers. If a port is in use, this
@@ -295,14 +302,14 @@ impl LoadBalancers {
     }
 
     fn update_reporting(&mut self) {
-        if self.running.is_empty() {
-            self.reporting = None;
-            return;
+        let balancers = self.running.iter().filter_map(Running::monitored).collect();
+        if let Some(reporting) = &self.reporting {
+            reporting.replace(balancers);
+        } else {
+            let outcomes = self.observers.outcomes().clone();
+            let data_dir = self.data_dir.as_deref();
+            self.reporting = Some(Reporting::start(outcomes, data_dir, balancers));
         }
-        let outcomes = self.observers.outcomes();
-        self.reporting
-            .get_or_insert_with(|| Reporting::start(outcomes.clone()))
-            .replace(self.running.iter().filter_map(Running::monitored).collect());
     }
 
     /// Returns the handles through which the HTTP API reads the status of the running balancers.

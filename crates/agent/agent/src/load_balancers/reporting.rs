@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -22,17 +23,18 @@ use tribune_outcomes::balancer::{
 };
 use tribune_reporting::{Activity, Cause, Failure, Outcomes, Part, Port, PortTest, Tracker};
 
+use super::removals::{self, Removals};
 use super::route_trackers::{CountedRoute, RouteKey, RouteTrackers};
 
 /// A balancer cannot follow the catalog just after its start, or during an election. Its state
 /// mentions that only once it has lasted this long.
 const PROBLEM_TIME_MIN: Duration = Duration::from_secs(5);
 
-/// The handle of the task. Dropping it ends the task, and the process stops reporting its
+/// The handle of the tasks. Dropping it ends them, and the process stops reporting its
 /// balancers.
 pub(super) struct Reporting {
     balancers: watch::Sender<Vec<Monitored>>,
-    task: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 /// One running balancer.
@@ -60,11 +62,17 @@ pub(super) enum Monitor {
 }
 
 impl Reporting {
-    pub fn start(outcomes: Outcomes) -> Reporting {
-        let (balancers, changes) = watch::channel(Vec::new());
-        let mut task = JoinSet::new();
-        task.spawn(boxed(keep_recording(outcomes, changes)));
-        Reporting { balancers, task }
+    pub fn start(outcomes: Outcomes, data_dir: Option<&Path>, first: Vec<Monitored>) -> Reporting {
+        let previous_run = data_dir.map(removals::load).unwrap_or_default();
+        let removals = Removals::new(outcomes.clone(), previous_run);
+        let mut tasks = JoinSet::new();
+        if let Some(data_dir) = data_dir {
+            let saving = removals::keep_saving(data_dir.to_owned(), removals.watch_in_use());
+            tasks.spawn(boxed(saving));
+        }
+        let (balancers, changes) = watch::channel(first);
+        tasks.spawn(boxed(keep_recording(outcomes, removals, changes)));
+        Reporting { balancers, tasks }
     }
 
     pub fn replace(&self, balancers: Vec<Monitored>) {
@@ -73,11 +81,15 @@ impl Reporting {
 
     /// Waits until the next report will no longer mention the balancers.
     pub async fn stop(mut self) {
-        self.task.shutdown().await;
+        self.tasks.shutdown().await;
     }
 }
 
-async fn keep_recording(outcomes: Outcomes, mut changes: watch::Receiver<Vec<Monitored>>) {
+async fn keep_recording(
+    outcomes: Outcomes,
+    mut removals: Removals,
+    mut changes: watch::Receiver<Vec<Monitored>>,
+) {
     let routes = RouteTrackers::new(&outcomes);
     let mut records = BTreeMap::<SocketAddr, BalancerRecord>::new();
     loop {
@@ -89,11 +101,18 @@ async fn keep_recording(outcomes: Outcomes, mut changes: watch::Receiver<Vec<Mon
                     .entry(balancer.address)
                     .or_insert_with(|| BalancerRecord::new(&outcomes, balancer.address));
                 let update_failure = balancer.update_failure();
-                balancer.record_traffic(&routes, update_failure.as_ref());
+                let traffic = balancer.take_traffic();
+                if balancer.reports_regularly && !traffic.is_empty() {
+                    removals.note_request(&balancer.listeners);
+                }
+                balancer.record_traffic(traffic, &routes, update_failure.as_ref());
                 record.test_ports(balancer);
                 record.record_update(update_failure);
                 record.describe(balancer, BALANCERS_BYTES_MAX / balancers.len());
             }
+            let listeners = balancers.iter().flat_map(|balancer| &balancer.listeners);
+            let open_ports: Vec<u16> = listeners.map(SocketAddr::port).collect();
+            removals.update(&open_ports);
         }
         if let Ok(Err(_)) = timeout(SAMPLE_INTERVAL, changes.changed()).await {
             return;
@@ -109,14 +128,19 @@ impl Monitored {
         }
     }
 
-    fn record_traffic(&self, routes: &RouteTrackers, update_failure: Option<&Failure>) {
+    fn record_traffic(
+        &self,
+        traffic: Vec<RouteTraffic>,
+        routes: &RouteTrackers,
+        update_failure: Option<&Failure>,
+    ) {
         let unread_cause = match (update_failure, &self.monitor) {
             (Some(failure), _) => failure.cause.clone(),
             // The query for a service that a host has named ends as soon as it is refused.
             (None, Monitor::Plain { updates, .. }) => updates.last_cause(),
             (None, Monitor::FrontDoor(front_door)) => front_door.last_update_cause(),
         };
-        for counted in self.take_traffic() {
+        for counted in traffic {
             let key = RouteKey {
                 name: counted.route.unwrap_or_else(|| self.address.to_string()),
                 service: counted.service,

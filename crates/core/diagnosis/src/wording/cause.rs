@@ -285,6 +285,7 @@ fn observed(cause: &Cause, kind: ProblemKind) -> String {
             format!("the node was renamed, and its token belongs to the name {previous}")
         }
         Cause::InvalidConfiguration => "the configuration is not valid".into(),
+        Cause::NotConfigured => "it is no longer in the configuration".into(),
         Cause::ProcessHangs => "the process has stopped answering".into(),
     }
 }

@@ -257,6 +257,10 @@ fn remedy(cause: &Cause, problem: &Problem) -> Option<String> {
              in the data directory on {machine}. Then restart the agent."
         ),
         Cause::InvalidConfiguration => format!("Correct what the error names on {machine}."),
+        Cause::NotConfigured => format!(
+            "Restore its configuration on {machine}, and reload. If you removed it on purpose, \
+             mute this problem."
+        ),
         Cause::ProcessHangs if !problem.subject.service_id.is_empty() => {
             format!(
                 "Restart the proxy {} on {}.",

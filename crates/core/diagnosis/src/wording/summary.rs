@@ -157,6 +157,9 @@ fn of_agent(problem: &Problem) -> String {
             format!("The certificate {name} cannot be read or renewed on {nodes}.")
         }
         Part::BalancerUpdates => format!("A load balancer on {nodes} gets no updates."),
+        Part::RemovedBalancer => {
+            format!("The load balancer at {name} on {nodes} was removed while it was in use.")
+        }
         Part::ProxyUpdates => format!("The proxy {name} on {nodes} gets no updates."),
         Part::FileSync => format!("The sync block for {name} fails on {nodes}."),
         Part::Watch => format!("A watch does not work on {nodes}."),

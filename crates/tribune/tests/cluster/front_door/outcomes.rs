@@ -89,6 +89,41 @@ fn a_wrong_port_behind_a_front_door_is_explained_on_another_node() {
 }
 
 #[test]
+fn a_front_door_in_use_is_missed_after_a_restart_without_it() {
+    let dir = temp_dir();
+    let address = new_address();
+    let without_door = server(dir.path());
+    let settings = format!(r#"routes_from_tags = true, listen = "{address}""#);
+    let door = format!("load_balancer {{ {settings}, allow_on_server = true }}");
+    let agent = start(&without_door.clone().config(&door));
+    register(
+        &agent,
+        &definition("web", instance("web"), &["urlprefix-/web"]),
+    );
+    await_answer(address, "/web", "web /web");
+    let waited = wait_until("the saved address", || {
+        let saved = std::fs::read_to_string(dir.path().join("balancers-in-use.json"))?;
+        ensure!(saved.contains(&address.to_string()), saved);
+        Ok(())
+    });
+    waited.expect("in time");
+    stop(agent);
+
+    let agent = start(&without_door);
+    let summary =
+        format!("The load balancer at {address} on node1 was removed while it was in use.");
+    let waited = wait_until("the warning", || {
+        let report: Value = serde_json::from_str(&agent.get("/v1/status/problems")?)?;
+        let problem = &report["Problems"][0];
+        ensure!(problem["Summary"] == summary, "{report}");
+        assert_eq!(problem["Reason"]["Code"], "not-configured");
+        assert_eq!(report["Status"], "warning");
+        Ok(())
+    });
+    waited.expect("in time");
+}
+
+#[test]
 fn a_plain_balancer_reports_a_missing_service_and_nothing_else() {
     let dir = temp_dir();
     let address = new_address();

@@ -136,6 +136,8 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         // Anybody can send a wrong token, open many connections or ask for a foreign name. That
         // must not page anybody.
         Part::ApiAccess | Part::ApiConnections | Part::DnsForwarding => Severity::Warning,
+        // The operator may have removed it on purpose.
+        Part::RemovedBalancer => Severity::Warning,
         // The process goes on with what it has. If requests fail too, they make this critical.
         Part::Join
         | Part::Disk

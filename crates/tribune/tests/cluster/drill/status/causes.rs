@@ -161,7 +161,12 @@ const CERTIFICATE: Statements = &[
     "not-renewed",
     "root-not-replaced",
 ];
-const FILE: Statements = &["file-missing", "disk-unwritable", "disk-failing"];
+const FILE: Statements = &[
+    "file-missing",
+    "not-configured",
+    "disk-unwritable",
+    "disk-failing",
+];
 const INVALID_CONFIGURATION: Statements = &["invalid-configuration"];
 const LOST_IDENTITY: Statements = &["name-taken", "gossip-only", "node-cut-off"];
 
@@ -203,6 +208,7 @@ const BLAMES_A_HOST: Statements = &[
     "disk-unwritable",
     "file-missing",
     "node-lost",
+    "not-configured",
     "port-blocked",
     "process-hangs",
 ];
