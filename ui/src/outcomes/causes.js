@@ -143,7 +143,7 @@ export function partName(part) {
     case 'balancer-updates':
       return t('updating a load balancer');
     case 'removed-balancer':
-      return t('a load balancer that was in use');
+      return t('a load balancer that was removed while in use');
     case 'proxy-updates':
       return t('updating a proxy');
     case 'file-sync':

@@ -93,7 +93,7 @@ export default {
   'Routes of front doors': '入口的路由',
   'as seen from {name}': '{name} 所见',
   'connections to the API': '连接 API',
-  'a load balancer that was in use': '此前正在使用的负载均衡器',
+  'a load balancer that was removed while in use': '在使用中被移除的负载均衡器',
   'running a watch': '运行 watch',
   'updating the files of a sync block': '更新 sync 块的文件',
 };

@@ -120,8 +120,8 @@ pub enum Part {
     /// The job that keeps a load balancer's routes and instances up to date. The name is the
     /// balancer's address.
     BalancerUpdates,
-    /// The job that notices when a load balancer is removed while it is in use. The name is the
-    /// address that the balancer had.
+    /// The job that tests whether anything listens at the address of a load balancer that was
+    /// removed while it was in use. The name is that address.
     RemovedBalancer,
     /// The job that keeps a mesh proxy's plan and certificate up to date. The name is the proxy's
     /// id.

@@ -1,176 +1,206 @@
 //! Notices when a reload or a restart removes a load balancer that was in use.
 //!
-//! The clients of such a balancer are refused by the operating system, so no part can count their
-//! failures. An agent saves the addresses of its busy balancers, to know them after a restart.
+//! The operating system refuses the clients of such a balancer, so no part can count their
+//! failures. Instead, the process tests the balancer's addresses for a while. An agent saves the
+//! addresses at which it expects clients, so that it knows them after a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
-use tribune_base::task::spawn_blocking;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tribune_base::task::{boxed, spawn_blocking};
 use tribune_disk::private_file;
-use tribune_reporting::{Activity, Cause, Outcomes, Part, Tracker};
+use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, Tracker};
 
 const FILE_NAME: &str = "balancers-in-use.json";
-/// A balancer is in use for this long after a request.
+/// An address is in use for this long after its balancer has had a request.
 const IN_USE_TIME: Duration = Duration::from_secs(60);
-/// For how long a removal is reported, unless the balancer comes back.
-const REPORT_TIME: Duration = Duration::from_secs(3600);
+/// For how long a removed address is tested.
+const TEST_TIME: Duration = Duration::from_secs(3600);
+const TEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The addresses of one balancer, which identify it.
-type Listeners = Vec<SocketAddr>;
+type Addresses = BTreeSet<SocketAddr>;
 
 pub(super) struct Removals {
     outcomes: Outcomes,
-    /// Has an entry for each balancer that is in use.
-    last_request_at: BTreeMap<Listeners, Instant>,
-    /// The balancers that are in use, for [`keep_saving`].
-    in_use: watch::Sender<Vec<Listeners>>,
-    removed: BTreeMap<Listeners, Removal>,
+    /// Has an entry for each address that is in use.
+    last_request_at: BTreeMap<SocketAddr, Instant>,
+    removed: BTreeMap<SocketAddr, Removal>,
+    /// The addresses that are in use, or were when they were removed. [`keep_saving`] reads them.
+    expected: watch::Sender<Addresses>,
 }
 
 struct Removal {
     at: Instant,
-    /// Dropping the tracker ends the report.
-    _tracker: Tracker,
+    /// Dropping the task ends the tests, and the report of their failure.
+    _task: JoinSet<()>,
 }
 
 impl Removals {
-    /// Takes the balancers that were in use at the end of the process's previous run.
-    pub fn new(outcomes: Outcomes, in_use: Vec<Listeners>) -> Removals {
+    /// `previous_run` has the addresses that were last saved. They count as being in use.
+    pub fn new(outcomes: Outcomes, previous_run: Addresses) -> Removals {
         let now = Instant::now();
         Removals {
             outcomes,
-            last_request_at: in_use.iter().map(|known| (known.clone(), now)).collect(),
-            in_use: watch::Sender::new(in_use),
+            last_request_at: previous_run.iter().map(|address| (*address, now)).collect(),
             removed: BTreeMap::new(),
+            expected: watch::Sender::new(previous_run),
         }
     }
 
-    pub fn watch_in_use(&self) -> watch::Receiver<Vec<Listeners>> {
-        self.in_use.subscribe()
+    pub fn watch_expected(&self) -> watch::Receiver<Addresses> {
+        self.expected.subscribe()
     }
 
+    /// Records that the balancer with these listeners has just had a request.
     pub fn note_request(&mut self, listeners: &[SocketAddr]) {
-        let now = Instant::now();
-        self.last_request_at.insert(listeners.to_vec(), now);
+        for address in listeners {
+            self.last_request_at.insert(*address, Instant::now());
+        }
     }
 
-    /// Takes the ports of all running balancers. A balancer counts as removed once none of its
-    /// ports is among them.
-    pub fn update(&mut self, open_ports: &[u16]) {
-        let is_open = |listeners: &Listeners| {
-            let mut ports = listeners.iter().map(SocketAddr::port);
-            ports.any(|port| open_ports.contains(&port))
-        };
-        self.removed
-            .retain(|listeners, removal| !is_open(listeners) && removal.at.elapsed() < REPORT_TIME);
+    /// Starts to test each address in use that is not among the `listeners` of the running
+    /// balancers, and ends the tests that are no longer needed.
+    pub fn update(&mut self, listeners: &Addresses) {
+        self.removed.retain(|address, removal| {
+            !listeners.contains(address) && removal.at.elapsed() < TEST_TIME
+        });
         self.last_request_at
             .retain(|_, at| at.elapsed() < IN_USE_TIME);
 
         let closed = self
             .last_request_at
-            .extract_if(.., |listeners, _| !is_open(listeners));
-        for (listeners, _) in closed {
-            let removal = Removal::report(&self.outcomes, &listeners);
-            self.removed.insert(listeners, removal);
+            .extract_if(.., |address, _| !listeners.contains(address));
+        for (address, _) in closed {
+            let removal = Removal::start(&self.outcomes, address);
+            self.removed.insert(address, removal);
         }
 
-        if !self.last_request_at.keys().eq(self.in_use.borrow().iter()) {
-            let in_use = self.last_request_at.keys().cloned().collect();
-            self.in_use.send_replace(in_use);
+        let expected = self.last_request_at.keys().chain(self.removed.keys());
+        let expected: Addresses = expected.copied().collect();
+        if expected != *self.expected.borrow() {
+            self.expected.send_replace(expected);
         }
     }
 }
 
 impl Removal {
-    fn report(outcomes: &Outcomes, listeners: &[SocketAddr]) -> Removal {
-        let first = listeners.first().map(ToString::to_string);
-        let address = first.unwrap_or_default();
-        tracing::warn!(
-            address,
-            "a load balancer that was in use is no longer in the configuration"
-        );
-        let tracker = outcomes.tracker(Activity::of(Part::RemovedBalancer).named(&address));
-        let error = format!("no load balancer listens on {address}");
-        tracker.failed(Cause::NotConfigured, &error);
+    fn start(outcomes: &Outcomes, address: SocketAddr) -> Removal {
+        tracing::warn!(%address, "a load balancer that was in use is no longer configured");
+        let activity = Activity::of(Part::RemovedBalancer).named(&address.to_string());
+        let mut task = JoinSet::new();
+        task.spawn(boxed(keep_testing(address, outcomes.tracker(activity))));
         Removal {
             at: Instant::now(),
-            _tracker: tracker,
+            _task: task,
         }
     }
 }
 
-/// Returns the balancers that were last saved. A missing or damaged file has none.
-pub(super) fn load(data_dir: &Path) -> Vec<Listeners> {
+/// A test passes if any program listens at `address`, because that has taken over the clients.
+async fn keep_testing(address: SocketAddr, tracker: Tracker) {
+    loop {
+        let failure = Port::Tcp(address).test("load balancer").await;
+        match failure.filter(|failure| failure.cause == Cause::PortBlocked) {
+            Some(failure) => tracker.failed(Cause::NotConfigured, &failure.error),
+            None => tracker.succeeded(),
+        }
+        sleep(TEST_PAUSE).await;
+    }
+}
+
+/// Returns the addresses that were last saved. A missing or damaged file has none.
+pub(super) fn load(data_dir: &Path) -> Addresses {
     let content = private_file::read(&data_dir.join(FILE_NAME)).ok().flatten();
     let saved = content.and_then(|json| serde_json::from_slice(&json).ok());
     saved.unwrap_or_default()
 }
 
-/// Saves each change of `in_use`. This is a task of its own, because the disk may stall.
-pub(super) async fn keep_saving(data_dir: PathBuf, mut in_use: watch::Receiver<Vec<Listeners>>) {
-    while in_use.changed().await.is_ok() {
-        let listeners = in_use.borrow_and_update().clone();
+/// Saves each change of `expected`. This is a task of its own, because the disk may stall.
+pub(super) async fn keep_saving(data_dir: PathBuf, mut expected: watch::Receiver<Addresses>) {
+    while expected.changed().await.is_ok() {
+        let addresses = expected.borrow_and_update().clone();
         let file = data_dir.join(FILE_NAME);
-        let write = move || private_file::write(&file, &serde_json::to_vec(&listeners)?);
+        let write = move || private_file::write(&file, &serde_json::to_vec(&addresses)?);
         if let Ok(Err(error)) = spawn_blocking(write).await {
             tracing::debug!(%error, "cannot save which load balancers are in use");
         }
     }
 }
 
+// Only Linux can test a port.
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
-    use tokio::time::advance;
+    use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
 
-    fn door() -> Listeners {
-        vec![([10, 0, 0, 1], 80).into(), ([10, 0, 0, 1], 443).into()]
+    /// Returns a socket that refuses connections, and keeps other tests from taking its address.
+    fn closed_port() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        (socket, address)
     }
 
-    fn reported(outcomes: &Outcomes) -> Vec<String> {
-        outcomes.sample();
-        let activities = outcomes.activities().into_iter();
-        activities.map(|row| row.activity.name).collect()
+    /// Updates `removals` for ten seconds, and returns the addresses that are then failing.
+    async fn failing_with(removals: &mut Removals, listeners: &[SocketAddr]) -> Vec<SocketAddr> {
+        for _ in 0..10 {
+            removals.update(&listeners.iter().copied().collect());
+            sleep(TEST_PAUSE).await;
+            removals.outcomes.sample();
+        }
+        let activities = removals.outcomes.activities().into_iter();
+        let failing = activities.filter(|row| row.failing.is_some());
+        failing
+            .map(|row| row.activity.name.parse().unwrap())
+            .collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_balancer_is_missed_until_one_of_its_ports_is_open_again() {
-        let outcomes = Outcomes::default();
-        let mut removals = Removals::new(outcomes.clone(), Vec::new());
-        removals.note_request(&door());
-        removals.update(&[443]);
-        assert!(reported(&outcomes).is_empty());
+    async fn each_address_of_a_busy_balancer_is_missed_until_it_is_back() {
+        let (_socket, address) = closed_port();
+        let same_port = SocketAddr::from(([127, 0, 0, 2], address.port()));
+        let both = [address, same_port];
+        let mut removals = Removals::new(Outcomes::default(), Addresses::new());
+        removals.note_request(&both);
+        assert!(failing_with(&mut removals, &both).await.is_empty());
+        assert_eq!(failing_with(&mut removals, &[same_port]).await, [address]);
+        assert!(failing_with(&mut removals, &both).await.is_empty());
+    }
 
-        removals.update(&[8080]);
-        assert_eq!(reported(&outcomes), ["10.0.0.1:80"]);
-        removals.update(&[80]);
-        assert!(reported(&outcomes).is_empty());
+    #[tokio::test(start_paused = true)]
+    async fn another_program_may_take_over_the_address() {
+        let (socket, address) = closed_port();
+        let mut removals = Removals::new(Outcomes::default(), [address].into());
+        assert_eq!(failing_with(&mut removals, &[]).await, [address]);
+        let _successor: TcpListener = socket.listen(16).unwrap();
+        assert!(failing_with(&mut removals, &[]).await.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_balancer_is_not_missed() {
-        let outcomes = Outcomes::default();
-        let mut removals = Removals::new(outcomes.clone(), vec![door()]);
-        advance(IN_USE_TIME).await;
-        removals.update(&[]);
-        assert!(reported(&outcomes).is_empty());
-        assert!(removals.watch_in_use().borrow().is_empty());
+        let (_socket, address) = closed_port();
+        let mut removals = Removals::new(Outcomes::default(), [address].into());
+        sleep(IN_USE_TIME).await;
+        assert!(failing_with(&mut removals, &[]).await.is_empty());
+        assert!(removals.watch_expected().borrow().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_balancer_of_the_previous_run_is_missed_for_an_hour() {
-        let outcomes = Outcomes::default();
-        let mut removals = Removals::new(outcomes.clone(), vec![door()]);
-        for expected_count in [1, 1, 0] {
-            removals.update(&[]);
-            assert_eq!(reported(&outcomes).len(), expected_count);
-            advance(REPORT_TIME / 2).await;
-        }
+    async fn a_removal_is_reported_and_saved_for_an_hour() {
+        let (_socket, address) = closed_port();
+        let mut removals = Removals::new(Outcomes::default(), [address].into());
+        assert_eq!(failing_with(&mut removals, &[]).await, [address]);
+        assert!(removals.watch_expected().borrow().contains(&address));
+
+        tokio::time::advance(TEST_TIME).await;
+        assert!(failing_with(&mut removals, &[]).await.is_empty());
+        assert!(removals.watch_expected().borrow().is_empty());
     }
 }

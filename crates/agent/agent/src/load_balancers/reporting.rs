@@ -46,6 +46,8 @@ pub(super) struct Monitored {
     pub service: String,
     /// The datacenter of the services, if it may not be the balancer's own.
     pub datacenter: Option<String>,
+    /// True for a front door, and for any balancer of `tribune lb`. Only their silence or their
+    /// removal is a problem.
     pub reports_regularly: bool,
     /// The certificate files that are read only at a reload, unless the agent reports them itself.
     pub certificate_files: Vec<CertificateFile>,
@@ -67,7 +69,7 @@ impl Reporting {
         let removals = Removals::new(outcomes.clone(), previous_run);
         let mut tasks = JoinSet::new();
         if let Some(data_dir) = data_dir {
-            let saving = removals::keep_saving(data_dir.to_owned(), removals.watch_in_use());
+            let saving = removals::keep_saving(data_dir.to_owned(), removals.watch_expected());
             tasks.spawn(boxed(saving));
         }
         let (balancers, changes) = watch::channel(first);
@@ -111,8 +113,7 @@ async fn keep_recording(
                 record.describe(balancer, BALANCERS_BYTES_MAX / balancers.len());
             }
             let listeners = balancers.iter().flat_map(|balancer| &balancer.listeners);
-            let open_ports: Vec<u16> = listeners.map(SocketAddr::port).collect();
-            removals.update(&open_ports);
+            removals.update(&listeners.copied().collect());
         }
         if let Ok(Err(_)) = timeout(SAMPLE_INTERVAL, changes.changed()).await {
             return;

@@ -670,6 +670,20 @@ fn a_blocked_port_of_an_agent_explains_the_silence_of_its_proxies_and_balancers(
 }
 
 #[test]
+fn each_removed_balancer_is_a_problem_of_its_own() {
+    let mut world = World::formed();
+    for address in [":443", ":80"] {
+        let removed = world.report("n1", Part::RemovedBalancer, "", Cause::NotConfigured);
+        removed.activity.name = address.to_owned();
+    }
+    let expected = [
+        "agent-failing/n1/removed-balancer/:443",
+        "agent-failing/n1/removed-balancer/:80",
+    ];
+    assert_eq!(world.ids(), expected);
+}
+
+#[test]
 fn the_report_about_a_proxy_does_not_replace_a_worse_note() {
     let mut world = World::formed();
     world.set_with_sidecar("n1", "db", "passing");

@@ -89,6 +89,10 @@ fn of_activity(failing: &FailingActivity<'_>, now_ms: u64) -> Finding {
             }
             finding
         }
+        (Part::RemovedBalancer, _) => {
+            let key = format!("{}/removed-balancer/{name}", node_key(node));
+            failing.finding(ProblemKind::AgentFailing, &key, now_ms)
+        }
         (Part::Certificate, _) if failing.reporter.kind == ReporterKind::Balancer => {
             let mut finding = failing.finding(ProblemKind::BalancerCertificate, name, now_ms);
             finding.subject.certificate.clone_from(name);
