@@ -144,7 +144,9 @@ impl CallOutcome {
 ///
 /// Source: gRPC documentation, "Status codes and their use in gRPC".
 pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
-    let code = headers.get(&GRPC_STATUS).map(|code| code.as_bytes());
+    // Comparing the few names of a response costs less than hashing this one.
+    let status = headers.iter().find(|(name, _)| **name == GRPC_STATUS);
+    let code = status.map(|(_, code)| code.as_bytes());
     matches!(code, Some(b"2" | b"4" | b"13" | b"14" | b"15"))
 }
 

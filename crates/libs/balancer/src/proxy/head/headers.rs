@@ -279,7 +279,9 @@ pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 ///
 /// Source: RFC 9113, section 8.2.3.
 fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
-    let has_several = headers.get_all(COOKIE).iter().nth(1).is_some();
+    // Most requests repeat no header at all, which costs less to see than a lookup.
+    let repeats_a_header = headers.len() > headers.keys_len();
+    let has_several = repeats_a_header && headers.get_all(COOKIE).iter().nth(1).is_some();
     if !has_several {
         return Ok(());
     }
