@@ -19,7 +19,7 @@ use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, Tracker};
 const FILE_NAME: &str = "balancers-in-use.json";
 /// An address is in use for this long after its balancer has had a request.
 const IN_USE_TIME: Duration = Duration::from_secs(60);
-/// For how long a removed address is tested.
+/// A removed address is tested for this long.
 const TEST_TIME: Duration = Duration::from_secs(3600);
 const TEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -90,7 +90,7 @@ impl Removals {
 
 impl Removal {
     fn start(outcomes: &Outcomes, address: SocketAddr) -> Removal {
-        tracing::warn!(%address, "a load balancer that was in use is no longer configured");
+        tracing::warn!(%address, "the configuration lacks a load balancer that was in use: restore it if that is a mistake");
         let activity = Activity::of(Part::RemovedBalancer).named(&address.to_string());
         let mut task = JoinSet::new();
         task.spawn(boxed(keep_testing(address, outcomes.tracker(activity))));

@@ -18,8 +18,16 @@ const REMOVED_SERVICES_MAX: usize = 2000;
 pub(super) struct KnownServices {
     /// The index of the catalog from which `current` was read.
     index: Option<Index>,
-    current: Arc<SortedMap<ServiceName, NodeName>>,
+    current: Arc<SortedMap<ServiceName, Sighting>>,
     removed: Arc<SortedMap<ServiceName, Removal>>,
+}
+
+#[derive(Clone, Debug)]
+struct Sighting {
+    /// The index of the service's last change.
+    index: Index,
+    /// The node of one of its instances.
+    node: NodeName,
 }
 
 #[derive(Clone, Debug)]
@@ -37,13 +45,13 @@ impl KnownServices {
         }
         self.index = index;
 
-        let current = services_in(view);
+        let current = self.services_in(view);
         let removed = Arc::make_mut(&mut self.removed);
-        for (service, node) in self.current.iter() {
+        for (service, sighting) in self.current.iter() {
             if !current.contains_key(service) {
                 let removal = Removal {
                     at_ms: now_ms,
-                    node: Some(node.clone()),
+                    node: Some(sighting.node.clone()),
                 };
                 removed.insert(service.clone(), removal);
             }
@@ -58,6 +66,23 @@ impl KnownServices {
             age_ms_max /= 2;
         }
         self.current = Arc::new(current);
+    }
+
+    /// Returns all services. It reads an instance only of those that have changed, because a
+    /// catalog may be large.
+    fn services_in(&self, view: &View) -> SortedMap<ServiceName, Sighting> {
+        let catalog = view.catalog();
+        let mut services = SortedMap::new();
+        for (service, index) in catalog.service_indexes() {
+            let node = match self.current.get(service) {
+                Some(known) if known.index == index => Some(&known.node),
+                _ => catalog.instances(service).next().map(|row| &row.node),
+            };
+            if let Some(node) = node.cloned() {
+                services.insert(service.clone(), Sighting { index, node });
+            }
+        }
+        services
     }
 
     /// Takes in the removed services that another server has told this one about.
@@ -85,19 +110,4 @@ impl KnownServices {
     pub fn last_node(&self, service: &ServiceName) -> Option<&NodeName> {
         self.removed.get(service)?.node.as_ref()
     }
-}
-
-/// Returns each service, with the node of one of its instances.
-fn services_in(view: &View) -> SortedMap<ServiceName, NodeName> {
-    let mut services = SortedMap::new();
-    let mut previous = None;
-    // The instances of a service follow each other, so most of them need no lookup in the map.
-    for instance in view.catalog().all_instances() {
-        let name = Some(instance.service.as_str());
-        if name != previous {
-            services.insert(instance.service.folded(), instance.node.clone());
-            previous = name;
-        }
-    }
-    services
 }

@@ -18,6 +18,7 @@ use super::query::{Instance, InstanceStatus, Neighbourhood};
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use super::virtual_address::VirtualAddresses;
 use super::watch_indexes::WatchIndexes;
+use crate::Index;
 use crate::backup::BackupBytes;
 use crate::ids::{CheckId, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, share, share_map, share_some};
@@ -228,6 +229,10 @@ impl CatalogTables {
         self.checks.iter()
     }
 
+    pub fn check_count(&self) -> usize {
+        self.checks.len()
+    }
+
     /// The checks that do not pass, each with the name of its node in lower case.
     pub(crate) fn failing_checks(&self) -> impl Iterator<Item = (&NodeName, &Arc<CheckRow>)> {
         self.failing
@@ -251,6 +256,12 @@ impl CatalogTables {
     /// Every instance, sorted by service, node and id.
     pub fn all_instances(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.by_service.iter()
+    }
+
+    /// The lowercase name of each service that has instances, with the index of its last change.
+    pub fn service_indexes(&self) -> impl Iterator<Item = (&ServiceName, Index)> {
+        let services = self.indexes.by_service.iter();
+        services.map(|(name, index)| (name, *index))
     }
 
     /// The instances on a node, sorted by id.

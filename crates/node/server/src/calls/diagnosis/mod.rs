@@ -52,6 +52,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// leader does not show problems that have long ended. To limit their cost, the interval is at
 /// least this many times as long as one round, including its requests to the leader.
 const TROUBLE_INTERVAL_FACTOR: u32 = 50;
+/// A round may visit every check, so the interval is also at least this long for each of them.
+const TROUBLE_INTERVAL_PER_CHECK: Duration = Duration::from_micros(200);
 
 /// Returns a JSON report of what is wrong with the cluster, limited to what a caller with these
 /// permissions may see.
@@ -179,10 +181,11 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
             ]
         });
         let took = began.elapsed();
+        let check_count = facts.view.catalog().check_count();
         let round = Round {
             made_at: Instant::now(),
             took,
-            next_round_in: interval_after(&diagnosis, took),
+            next_round_in: interval_after(&diagnosis, took, check_count),
             has_problems: diagnosis.total > 0,
             basis,
             facts,
@@ -252,11 +255,13 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
 }
 
 /// Returns the time until the next round that nobody has asked for.
-fn interval_after(diagnosis: &Diagnosis, round_time: Duration) -> Duration {
+fn interval_after(diagnosis: &Diagnosis, round_time: Duration, check_count: usize) -> Duration {
     if diagnosis.total == diagnosis.muted {
         return IDLE_INTERVAL;
     }
-    (round_time * TROUBLE_INTERVAL_FACTOR).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
+    let for_time = round_time * TROUBLE_INTERVAL_FACTOR;
+    let for_size = TROUBLE_INTERVAL_PER_CHECK * u32::try_from(check_count).unwrap_or(u32::MAX);
+    for_time.max(for_size).clamp(ROUND_AGE_MAX, IDLE_INTERVAL)
 }
 
 /// Returns the series of the gauge `problems`: the number of problems of each kind and severity.
@@ -324,12 +329,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_follow_closely_only_if_they_are_quick_and_a_problem_is_not_muted() {
+    fn rounds_follow_closely_only_if_they_are_cheap_and_a_problem_is_not_muted() {
         let mut diagnosis = tribune_diagnosis::without_servers("east", "refused", None);
         let quick = Duration::from_millis(1);
-        assert_eq!(interval_after(&diagnosis, quick), ROUND_AGE_MAX);
-        assert_eq!(interval_after(&diagnosis, ROUND_AGE_MAX), IDLE_INTERVAL);
+        assert_eq!(interval_after(&diagnosis, quick, 100), ROUND_AGE_MAX);
+        assert_eq!(
+            interval_after(&diagnosis, ROUND_AGE_MAX, 100),
+            IDLE_INTERVAL
+        );
+        assert_eq!(interval_after(&diagnosis, quick, 30_000), IDLE_INTERVAL);
         diagnosis.muted = diagnosis.total;
-        assert_eq!(interval_after(&diagnosis, quick), IDLE_INTERVAL);
+        assert_eq!(interval_after(&diagnosis, quick, 100), IDLE_INTERVAL);
     }
 }
