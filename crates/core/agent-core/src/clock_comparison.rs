@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-/// The shortest pause after the clocks agreed. An idle agent sends 120 other requests in this time.
-const ROUTINE_PAUSE_MIN: Duration = Duration::from_secs(600);
+/// The shortest pause after the clocks agreed. An idle agent sends 360 other requests in this time.
+const ROUTINE_PAUSE_MIN: Duration = Duration::from_secs(1800);
 /// The pause while the clock is wrong, so that a correction of either clock is noticed soon.
 const WRONG_PAUSE: Duration = Duration::from_secs(3);
 /// The pause after the leader has not answered.
@@ -88,7 +88,7 @@ mod tests {
         let seconds = |count: i64| Duration::from_secs(count.try_into().unwrap());
         let mut schedule = ComparisonSchedule::new(100);
         let mut times = Vec::new();
-        for second in 0..1800 {
+        for second in 0..5400 {
             let offset_s = offset_s(second);
             let now = ClockReading {
                 monotonic: seconds(second),
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_right_clock_is_compared_at_the_start_and_then_rarely() {
-        assert_eq!(comparison_times(|_| Some(0)), [0, 700, 1400]);
+        assert_eq!(comparison_times(|_| Some(0)), [0, 1900, 3800]);
     }
 
     #[test]
@@ -135,19 +135,19 @@ mod tests {
                     0
                 })
             };
-            assert_eq!(comparison_times(offset_s), [0, 50, 53, 56, 57, 757, 1457]);
+            assert_eq!(comparison_times(offset_s), [0, 50, 53, 56, 57, 1957, 3857]);
         }
     }
 
     #[test]
     fn small_steps_add_up_to_a_jump() {
         let times = comparison_times(|second| Some(second.min(10)));
-        assert_eq!(times, [0, 5, 10, 710, 1410]);
+        assert_eq!(times, [0, 5, 10, 1910, 3810]);
     }
 
     #[test]
     fn a_comparison_without_an_answer_is_repeated() {
         let times = comparison_times(|second| (second > 5).then_some(0));
-        assert_eq!(times, [0, 3, 6, 706, 1406]);
+        assert_eq!(times, [0, 3, 6, 1906, 3806]);
     }
 }
