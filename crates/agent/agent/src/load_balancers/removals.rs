@@ -5,7 +5,7 @@
 //! addresses at which it expects clients, so that it knows them after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tribune_base::task::{boxed, spawn_blocking};
 use tribune_disk::private_file;
-use tribune_reporting::{Activity, Cause, Outcomes, Part, Port, Tracker};
+use tribune_reporting::{Activity, Cause, Outcomes, Part, Tracker, local_address_of};
 
 const FILE_NAME: &str = "balancers-in-use.json";
 /// An address is in use for this long after its balancer has had a request.
@@ -22,6 +22,7 @@ const IN_USE_TIME: Duration = Duration::from_secs(60);
 /// A removed address is tested for this long.
 const TEST_TIME: Duration = Duration::from_secs(3600);
 const TEST_PAUSE: Duration = Duration::from_secs(1);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 
 type Addresses = BTreeSet<SocketAddr>;
 
@@ -90,7 +91,10 @@ impl Removals {
 
 impl Removal {
     fn start(outcomes: &Outcomes, address: SocketAddr) -> Removal {
-        tracing::warn!(%address, "the configuration lacks a load balancer that was in use: restore it if that is a mistake");
+        tracing::warn!(
+            %address,
+            "the configuration lacks a load balancer that was in use: restore it if you need it"
+        );
         let activity = Activity::of(Part::RemovedBalancer).named(&address.to_string());
         let mut task = JoinSet::new();
         task.spawn(boxed(keep_testing(address, outcomes.tracker(activity))));
@@ -101,15 +105,17 @@ impl Removal {
     }
 }
 
-/// A test passes if any program listens at `address`, because that has taken over the clients.
+/// Tests `address` until a program accepts a connection there, and so has taken over the clients.
 async fn keep_testing(address: SocketAddr, tracker: Tracker) {
+    let connect = move || TcpStream::connect_timeout(&local_address_of(address), CONNECT_TIME_MAX);
     loop {
-        let failure = Port::Tcp(address).test("load balancer").await;
-        match failure.filter(|failure| failure.cause == Cause::PortBlocked) {
-            Some(failure) => tracker.failed(Cause::NotConfigured, &failure.error),
-            None => tracker.succeeded(),
-        }
+        // The pause comes first, because the removed balancer may still be closing its port.
         sleep(TEST_PAUSE).await;
+        let Ok(Err(error)) = spawn_blocking(connect).await else {
+            return;
+        };
+        let message = format!("cannot connect to {address}: {error}");
+        tracker.failed(Cause::NotConfigured, &message);
     }
 }
 
@@ -132,9 +138,7 @@ pub(super) async fn keep_saving(data_dir: PathBuf, mut expected: watch::Receiver
     }
 }
 
-// Only Linux can test a port.
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 

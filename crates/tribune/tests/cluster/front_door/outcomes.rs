@@ -89,7 +89,6 @@ fn a_wrong_port_behind_a_front_door_is_explained_on_another_node() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn a_front_door_in_use_is_missed_after_a_restart_without_it() {
     let dir = temp_dir();
     let address = new_address();

@@ -148,6 +148,14 @@ impl Fault {
         Ok(())
     }
 
+    /// Returns for how long the fault may go on after [`Fault::repair`].
+    pub fn repair_delay(&self) -> Duration {
+        match self {
+            Fault::ShiftClock { .. } => CLOCK_CACHE_TIME_MAX,
+            _ => Duration::ZERO,
+        }
+    }
+
     pub fn repair(&self, cluster: &mut Cluster) -> Result<()> {
         match self {
             Fault::DeleteToken(token) => cluster.put("acl/token", token).map(drop)?,
@@ -155,10 +163,7 @@ impl Fault {
             Fault::FillDisk(host) => fs::remove_file(cluster.disk(*host).join(FILLER))?,
             Fault::Kill(_) | Fault::Terminate(_) => {}
             Fault::Pause(program) => cluster.process(&program.name)?.signal(Signal::CONT)?,
-            Fault::ShiftClock { host, .. } => {
-                cluster.set_clock(*host, 0)?;
-                std::thread::sleep(CLOCK_CACHE_TIME_MAX);
-            }
+            Fault::ShiftClock { host, .. } => cluster.set_clock(*host, 0)?,
             Fault::RemoveFile { host, path, then } => {
                 let disk = cluster.disk(*host);
                 let path = disk.join(path);

@@ -99,6 +99,10 @@ impl Session {
         let repaired = fault.repair(&mut self.cluster);
         repaired.with_context(|| format!("repair: {fault}"))?;
         self.clients.resume();
+        let fault_end = Instant::now() + fault.repair_delay();
+        while Instant::now() < fault_end {
+            self.observe(&mut round);
+        }
         let is_quick = self.await_recovery(&mut round);
         let mut has_recovered = is_quick;
         if !is_quick && let Some(host) = fault.host() {
