@@ -141,6 +141,8 @@ pub(super) async fn keep_saving(data_dir: PathBuf, mut expected: watch::Receiver
 #[cfg(test)]
 mod tests {
     use tokio::net::{TcpListener, TcpSocket};
+    use tokio::time::{advance, interval};
+    use tribune_outcomes::SAMPLE_INTERVAL;
 
     use super::*;
 
@@ -154,9 +156,10 @@ mod tests {
 
     /// Updates `removals` for ten seconds, and returns the addresses that are then failing.
     async fn failing_with(removals: &mut Removals, listeners: &[SocketAddr]) -> Vec<SocketAddr> {
+        let mut ticks = interval(SAMPLE_INTERVAL);
         for _ in 0..10 {
             removals.update(&listeners.iter().copied().collect());
-            sleep(TEST_PAUSE).await;
+            ticks.tick().await;
             removals.outcomes.sample();
         }
         let activities = removals.outcomes.activities().into_iter();
@@ -191,7 +194,7 @@ mod tests {
     async fn an_idle_balancer_is_not_missed() {
         let (_socket, address) = closed_port();
         let mut removals = Removals::new(Outcomes::default(), [address].into());
-        sleep(IN_USE_TIME).await;
+        advance(IN_USE_TIME).await;
         assert!(failing_with(&mut removals, &[]).await.is_empty());
         assert!(removals.watch_expected().borrow().is_empty());
     }
@@ -203,7 +206,7 @@ mod tests {
         assert_eq!(failing_with(&mut removals, &[]).await, [address]);
         assert!(removals.watch_expected().borrow().contains(&address));
 
-        tokio::time::advance(TEST_TIME).await;
+        advance(TEST_TIME).await;
         assert!(failing_with(&mut removals, &[]).await.is_empty());
         assert!(removals.watch_expected().borrow().is_empty());
     }
