@@ -536,6 +536,27 @@ fn a_full_disk_refuses_writes_and_lets_deletes_through() {
 }
 
 #[test]
+fn only_a_key_that_is_deleted_on_a_full_disk_loses_its_history() {
+    let delete = |key| Command::Kv(KvCommand::Delete(Key::from(key)));
+    let mut earlier = start(Vec::new(), HardState::default());
+    earlier.write(raise(LEVEL_MAX.0));
+    earlier.write(put("before", "1"));
+    earlier.write(put("during", "1"));
+    earlier.write(delete("before"));
+
+    // The new leader gets the command before its first tick.
+    let mut rig = start(earlier.log, earlier.hard_state);
+    let low_space = || vec![Input::Log(LogEvent::Space { is_low: true })];
+    rig.run(low_space(), true);
+    rig.write(delete("during"));
+    // The rig reports ample space after each append.
+    rig.run(low_space(), true);
+    rig.advance(TICK);
+    assert!(rig.replica.view().has_old_values("before"));
+    assert!(!rig.replica.view().has_old_values("during"));
+}
+
+#[test]
 fn an_entry_past_the_limit_is_refused_with_its_size() {
     let mut rig = start(Vec::new(), HardState::default());
     rig.send(put("a", &"x".repeat(ENTRY_BYTES_MAX)), true);

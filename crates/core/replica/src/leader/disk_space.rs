@@ -71,18 +71,24 @@ impl DiskSpace {
 /// space as long as the history keeps its old values.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedKeys {
-    /// The index of the state at the last tick.
-    last_index: Option<Index>,
+    /// The index of the state at the last tick, or when this server became the leader.
+    last_index: Index,
 }
 
 impl DeletedKeys {
+    /// Looks for the keys that are deleted after the state `view`.
+    pub fn new(view: &View) -> DeletedKeys {
+        DeletedKeys {
+            last_index: view.index(),
+        }
+    }
+
     /// While disk space is low, deleting a key should free space, but the key's old values stay in
     /// its history. So this returns a command that erases the history of all keys deleted since the
     /// last tick. Returns `None` if space is not low, or if no key was written or deleted since
     /// that tick.
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
-        // The first tick has no previous index, and only records the current one.
-        let previous_index = self.last_index.replace(view.index())?;
+        let previous_index = std::mem::replace(&mut self.last_index, view.index());
         if space != DiskSpace::Low || view.kv().newest_index() <= previous_index {
             return None;
         }

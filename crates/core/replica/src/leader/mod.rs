@@ -372,6 +372,7 @@ impl LeaderState {
         *self = LeaderState {
             traffic: traffic::Traffic::new(now),
             outcomes: outcome_reports::OutcomeReports::new(now),
+            deleted_keys: disk_space::DeletedKeys::new(view),
             ..LeaderState::default()
         };
         self.mode = view.mode();
