@@ -161,18 +161,16 @@ fn run_restarts_only_after_a_worker_in_another_process_group_has_ended() {
 
 /// Runs a script on a new terminal, with pipes for the keyboard and the screen.
 pub fn on_terminal(shell: &str, line: &str) -> Child {
-    let mut script = command("script");
-    // The `script` of a Mac has no long options, and takes the command after the file.
-    if command("script")
-        .arg("--version")
-        .output()
-        .expect("script")
-        .status
-        .success()
-    {
-        script.args(["-qec", line, "/dev/null"]).env("SHELL", shell);
+    let version = command("script").arg("--version").output().expect("script");
+    let mut script = command("env");
+    if version.status.success() {
+        // A test that runs as a background job ignores Ctrl-C, and its children would inherit that.
+        script.arg("--default-signal=INT,QUIT");
+        script.args(["script", "-qec", line, "/dev/null"]);
+        script.env("SHELL", shell);
     } else {
-        script.args(["-q", "/dev/null", shell, "-c", line]);
+        // The `script` of a Mac has no long options, and takes the command after the file.
+        script.args(["script", "-q", "/dev/null", shell, "-c", line]);
     }
     script
         .stdin(Stdio::piped())
