@@ -18,7 +18,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 
-use super::head::headers::{has_other_coding, prepare_response};
+use super::head::headers::prepare_response;
 use super::http1::Http1Error;
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
@@ -283,15 +283,7 @@ pub(super) fn pass_on(
     mut answer: Response<InstanceBody>,
     lease: Lease,
 ) -> Result<Response<ResponseBody>, Refusal> {
-    if has_other_coding(answer.headers(), &["chunked", "identity"]) {
-        let text = "the instance's response uses a transfer coding other than chunked";
-        return Err(Refusal::failed(
-            StatusCode::BAD_GATEWAY,
-            text.to_owned(),
-            Failure::Broken,
-        ));
-    }
-    prepare_response(answer.headers_mut());
+    prepare_response(answer.headers_mut())?;
     // An HTTP/2 client would wait for the body that a `Content-Length` in a 204 response announces.
     // Source: RFC 9110, section 8.6.
     if answer.status() == StatusCode::NO_CONTENT {

@@ -15,7 +15,7 @@ use hyper::{Method, StatusCode, Uri, Version};
 
 use super::forwarded::{ClientInfo, add_client, describes_client, is_spelling_of};
 use crate::matcher::host;
-use crate::proxy::refusal::Refusal;
+use crate::proxy::refusal::{Failure, Refusal};
 use crate::request_lines::is_ignored_upgrade;
 
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
@@ -73,6 +73,17 @@ pub enum BadRequest {
 impl From<BadRequest> for Refusal {
     fn from(error: BadRequest) -> Refusal {
         Refusal::new(StatusCode::BAD_REQUEST, error.to_string())
+    }
+}
+
+/// Why a response cannot be passed on to the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the instance's response uses a transfer coding other than chunked")]
+pub struct UnsupportedCoding;
+
+impl From<UnsupportedCoding> for Refusal {
+    fn from(error: UnsupportedCoding) -> Refusal {
+        Refusal::failed(StatusCode::BAD_GATEWAY, error.to_string(), Failure::Broken)
     }
 }
 
@@ -258,7 +269,7 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
 
 /// Returns true if a message uses a transfer coding that is not in `known`. The balancer cannot
 /// forward such a body.
-pub fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
+fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
     let is_known = |coding: &[u8]| {
         known
             .iter()
@@ -279,7 +290,7 @@ pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 ///
 /// Source: RFC 9113, section 8.2.3.
 fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
-    // Most requests repeat no header at all, which costs less to see than a lookup.
+    // Comparing the two counts is cheaper than looking up `Cookie`, and settles most requests.
     let repeats_a_header = headers.len() > headers.keys_len();
     let has_several = repeats_a_header && headers.get_all(COOKIE).iter().nth(1).is_some();
     if !has_several {
@@ -296,13 +307,23 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
 }
 
 /// Prepares the headers of an instance's response for the client.
-pub fn prepare_response(headers: &mut HeaderMap) {
-    // `Transfer-Encoding` determines the length of the body, and overrides any `Content-Length`.
-    if headers.contains_key(TRANSFER_ENCODING) {
-        headers.remove(CONTENT_LENGTH);
+///
+/// # Errors
+/// Fails if the balancer cannot forward the response's body.
+pub fn prepare_response(headers: &mut HeaderMap) -> Result<(), UnsupportedCoding> {
+    let has_connection_headers = headers.keys().any(|name| HOP_BY_HOP.contains(name));
+    if has_connection_headers {
+        if has_other_coding(headers, &["chunked", "identity"]) {
+            return Err(UnsupportedCoding);
+        }
+        // `Transfer-Encoding` determines the body's length, and overrides any `Content-Length`.
+        if headers.contains_key(TRANSFER_ENCODING) {
+            headers.remove(CONTENT_LENGTH);
+        }
+        remove_connection_headers(headers);
     }
     keep_one_content_length(headers);
-    remove_connection_headers(headers);
+    Ok(())
 }
 
 /// Reduces `Content-Length` to a single value. A backend may repeat the same length, in several
@@ -455,7 +476,7 @@ mod tests {
                     .map(parse)
                     .map(|(name, value)| (Some(name), value)),
             );
-            prepare_response(&mut headers);
+            prepare_response(&mut headers).unwrap();
             let lengths: Vec<_> = headers.get_all("content-length").iter().collect();
             assert_eq!(lengths, expected.as_slice(), "{sent:?}");
         }
