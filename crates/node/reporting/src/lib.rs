@@ -16,7 +16,7 @@ mod tracker;
 pub use tribune_outcomes::{Activity, Cause, Delivery, Failure, Part, TokenUse};
 
 pub use self::io_causes::{cause_of_file, cause_of_io, cause_of_listen};
-pub use self::port_test::{Port, PortTest, local_address_of};
+pub use self::port_test::{Port, PortTest, ipv6_fallback_of, local_address_of};
 pub use self::registry::Outcomes;
 pub use self::sender::keep_reporting;
 pub use self::table::{TRACKERS_MAX, TrackerTable};

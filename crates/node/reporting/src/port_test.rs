@@ -128,11 +128,10 @@ fn test(port: Port) -> Result<(), FailedTest> {
     let (Port::Tcp(listening) | Port::Dns(listening)) = port;
     let result = test_at(port, local_address_of(listening));
     let is_refused = |failed: &FailedTest| failed.error.kind() == ErrorKind::ConnectionRefused;
-    // A listener on `::` may serve only IPv6, so a refusal over IPv4 proves nothing.
-    if listening.ip() == Ipv6Addr::UNSPECIFIED && result.as_ref().is_err_and(is_refused) {
-        return test_at(port, (Ipv6Addr::LOCALHOST, listening.port()).into());
+    match ipv6_fallback_of(listening) {
+        Some(fallback) if result.as_ref().is_err_and(is_refused) => test_at(port, fallback),
+        _ => result,
     }
-    result
 }
 
 fn test_at(port: Port, address: SocketAddr) -> Result<(), FailedTest> {
@@ -155,11 +154,18 @@ fn test_at(port: Port, address: SocketAddr) -> Result<(), FailedTest> {
 
 /// Returns the address at which a program on this machine reaches a listener.
 pub fn local_address_of(mut listening: SocketAddr) -> SocketAddr {
-    // A listener on `::` serves IPv4 too, which most clients use.
+    // A listener on `::` usually serves IPv4 too, which most clients use.
     if listening.ip().is_unspecified() {
         listening.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     listening
+}
+
+/// Returns the address to try if [`local_address_of`] is refused, because a listener on `::` may
+/// serve only IPv6. Other listeners have no second address.
+pub fn ipv6_fallback_of(listening: SocketAddr) -> Option<SocketAddr> {
+    let is_ipv6_wildcard = listening.ip() == Ipv6Addr::UNSPECIFIED;
+    is_ipv6_wildcard.then(|| (Ipv6Addr::LOCALHOST, listening.port()).into())
 }
 
 fn ask_dns_status(address: SocketAddr) -> io::Result<()> {

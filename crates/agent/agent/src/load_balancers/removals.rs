@@ -5,6 +5,7 @@
 //! addresses at which it expects clients, so that it knows them after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,14 +15,18 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tribune_base::task::{boxed, spawn_blocking};
 use tribune_disk::private_file;
-use tribune_reporting::{Activity, Cause, Outcomes, Part, Tracker, local_address_of};
+use tribune_reporting::{
+    Activity, Cause, Outcomes, Part, Tracker, ipv6_fallback_of, local_address_of,
+};
 
 const FILE_NAME: &str = "balancers-in-use.json";
 /// An address is in use for this long after its balancer has had a request.
 const IN_USE_TIME: Duration = Duration::from_secs(60);
 /// A removed address is tested for this long.
 const TEST_TIME: Duration = Duration::from_secs(3600);
+/// The pause between two tests of a removed address.
 const TEST_PAUSE: Duration = Duration::from_secs(1);
+/// A port on the same machine answers at once, unless its packets are dropped.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 
 type Addresses = BTreeSet<SocketAddr>;
@@ -55,6 +60,11 @@ impl Removals {
 
     pub fn watch_expected(&self) -> watch::Receiver<Addresses> {
         self.expected.subscribe()
+    }
+
+    /// True if no address is in use or being tested, so that [`Removals::update`] has no work.
+    pub fn is_idle(&self) -> bool {
+        self.last_request_at.is_empty() && self.removed.is_empty()
     }
 
     /// Records that the balancer with these listeners has just had a request.
@@ -107,15 +117,26 @@ impl Removal {
 
 /// Tests `address` until a program accepts a connection there, and so has taken over the clients.
 async fn keep_testing(address: SocketAddr, tracker: Tracker) {
-    let connect = move || TcpStream::connect_timeout(&local_address_of(address), CONNECT_TIME_MAX);
     loop {
         // The pause comes first, because the removed balancer may still be closing its port.
         sleep(TEST_PAUSE).await;
-        let Ok(Err(error)) = spawn_blocking(connect).await else {
+        let Ok(Err(error)) = spawn_blocking(move || connect_locally(address)).await else {
             return;
         };
         let message = format!("cannot connect to {address}: {error}");
         tracker.failed(Cause::NotConfigured, &message);
+    }
+}
+
+/// Connects to whatever listens at `address`, which may be a wildcard.
+fn connect_locally(address: SocketAddr) -> io::Result<TcpStream> {
+    let connect = |address| TcpStream::connect_timeout(&address, CONNECT_TIME_MAX);
+    match (
+        connect(local_address_of(address)),
+        ipv6_fallback_of(address),
+    ) {
+        (Err(_), Some(fallback)) => connect(fallback),
+        (result, _) => result,
     }
 }
 
@@ -191,6 +212,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_other_program_may_serve_only_ipv6() {
+        let wildcard = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 0));
+        let successor = tribune_os::net::sockets::listen_in_one_family(wildcard).unwrap();
+        let address = successor.local_addr().unwrap();
+        let mut removals = Removals::new(Outcomes::default(), [address].into());
+        assert!(failing_with(&mut removals, &[]).await.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn an_idle_balancer_is_not_missed() {
         let (_socket, address) = closed_port();
         let mut removals = Removals::new(Outcomes::default(), [address].into());
@@ -205,9 +235,11 @@ mod tests {
         let mut removals = Removals::new(Outcomes::default(), [address].into());
         assert_eq!(failing_with(&mut removals, &[]).await, [address]);
         assert!(removals.watch_expected().borrow().contains(&address));
+        assert!(!removals.is_idle());
 
         advance(TEST_TIME).await;
         assert!(failing_with(&mut removals, &[]).await.is_empty());
+        assert!(removals.is_idle());
         assert!(removals.watch_expected().borrow().is_empty());
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
 use tribune_base::task::boxed;
@@ -115,8 +115,14 @@ async fn keep_recording(
             let listeners = balancers.iter().flat_map(|balancer| &balancer.listeners);
             removals.update(&listeners.copied().collect());
         }
-        if let Ok(Err(_)) = timeout(SAMPLE_INTERVAL, changes.changed()).await {
-            return;
+        let needs_samples = !records.is_empty() || !removals.is_idle();
+        tokio::select! {
+            () = sleep(SAMPLE_INTERVAL), if needs_samples => {}
+            changed = changes.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
         }
     }
 }

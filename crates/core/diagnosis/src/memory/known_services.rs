@@ -68,8 +68,8 @@ impl KnownServices {
         self.current = Arc::new(current);
     }
 
-    /// Returns all services. It reads an instance only of those that have changed, because a
-    /// catalog may be large.
+    /// Returns the services of the catalog. A service that has not changed keeps its sighting from
+    /// `self.current`, which saves looking up its instances in a large catalog.
     fn services_in(&self, view: &View) -> SortedMap<ServiceName, Sighting> {
         let catalog = view.catalog();
         let mut services = SortedMap::new();
