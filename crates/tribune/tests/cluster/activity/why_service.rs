@@ -245,6 +245,10 @@ fn a_url_without_a_route_points_to_a_mistyped_tag() {
 }
 
 #[test]
+#[cfg_attr(
+    tribune_portable,
+    ignore = "needs /dev/stdin, which Linux lacks without procfs"
+)]
 fn the_token_may_come_from_a_pipe() {
     let command = AgentCommand::dev(program_path()).config(CLOSED);
     let agent = command.start().unwrap();
