@@ -54,12 +54,15 @@ pub(crate) type QueuePosition = u64;
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
     /// The items to write to the catalog, in the order in which they will be written. That is
-    /// normally the order in which they changed locally.
-    queue: SortedMap<QueuePosition, Item>,
+    /// normally the order in which they changed locally. Among items with the same position, the
+    /// node comes before a service, and a service before a check.
+    ///
+    /// An item may move forward, but never back, because a request is answered as soon as the
+    /// writes have passed its position.
+    queue: SortedSet<(QueuePosition, Item)>,
     /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
-    /// The highest position given out in `queue` so far. The first item gets position 1, which
-    /// leaves room for `queue_node_first` to put the node in front of it.
+    /// The highest position given out in `queue` so far.
     pub last_position: QueuePosition,
     /// The items of the catalog write that is under way, each with its former position in `queue`.
     under_way: Vec<(QueuePosition, Item)>,
@@ -161,7 +164,7 @@ impl AntiEntropy {
         }
         if !self.positions.contains_key(&item) {
             self.last_position += 1;
-            self.queue.insert(self.last_position, item.clone());
+            self.queue.insert((self.last_position, item.clone()));
             self.positions.insert(item, self.last_position);
         }
     }
@@ -169,22 +172,14 @@ impl AntiEntropy {
     /// Puts an item in the queue at `position`. An item that is already queued is moved there.
     fn queue_at(&mut self, position: QueuePosition, item: Item) {
         if let Some(old_position) = self.positions.insert(item.clone(), position) {
-            self.queue.remove(&old_position);
+            self.queue.remove(&(old_position, item.clone()));
         }
-        self.queue.insert(position, item);
-    }
-
-    /// Exchanges the positions of two queued items.
-    fn swap(&mut self, first: (QueuePosition, Item), second: (QueuePosition, Item)) {
-        for (position, item) in [(first.0, second.1), (second.0, first.1)] {
-            self.positions.insert(item.clone(), position);
-            self.queue.insert(position, item);
-        }
+        self.queue.insert((position, item));
     }
 
     /// Makes `items` the content of the queue. Those that are already queued keep their positions.
     fn queue_exactly(&mut self, items: SortedSet<Item>) {
-        self.queue.retain(|_, item| items.contains(item));
+        self.queue.retain(|(_, item)| items.contains(item));
         self.positions.retain(|item, _| items.contains(item));
         for item in items {
             self.touch(item);
@@ -206,14 +201,14 @@ impl AntiEntropy {
     }
 
     pub fn queued_items(&self) -> impl Iterator<Item = &Item> {
-        self.queue.values()
+        self.queue.iter().map(|(_, item)| item)
     }
 
     /// The queue position of the oldest local change that has not reached the catalog yet, because
     /// it is still queued or being written.
     pub fn first_unwritten(&self) -> Option<QueuePosition> {
         let sent = self.under_way.first().map(|(position, _)| *position);
-        sent.or(self.queue.first_key_value().map(|(position, _)| *position))
+        sent.or(self.queue.first().map(|(position, _)| *position))
     }
 
     /// True if the agent must read the catalog before its next write.
@@ -310,8 +305,7 @@ fn begin_write(state: &mut State) {
     // of the queue only as long as they use the same token as the first one.
     let mut callers = state
         .sync
-        .queue
-        .values()
+        .queued_items()
         .map(|item| catalog_tokens::caller_of(state, item));
     let caller = callers.next().unwrap_or_default();
     let further_items = callers
@@ -591,7 +585,7 @@ fn queue_missing_services_first(state: &mut State, snapshot: &CatalogSnapshot) {
         if let Some(&service_position) = sync.positions.get(&service)
             && service_position > position
         {
-            sync.swap((position, item), (service_position, service));
+            sync.queue_at(position, service);
         }
     }
 }
@@ -599,20 +593,13 @@ fn queue_missing_services_first(state: &mut State, snapshot: &CatalogSnapshot) {
 /// Makes sure that the node is written to the catalog first, if the next queued service or check
 /// uses a different ACL token than the node. That token may lack the permission to create the node.
 fn queue_node_first(state: &mut State) {
-    let Some((first_position, item)) = state.sync.queue.first_key_value() else {
+    let Some((first_position, item)) = state.sync.queue.first() else {
         return;
     };
     let has_own_token = catalog_tokens::caller_of(state, item) != state.tokens.of_node();
-    if !has_own_token {
-        return;
+    if has_own_token {
+        state.sync.queue_at(*first_position, Item::Node);
     }
-    // Queue the write of this agent's node just ahead of the first queued write. Ordinary writes
-    // get positions from 1 upwards. So if the first position is 0, an earlier call of this function
-    // has already queued the node there.
-    let Some(position) = first_position.checked_sub(1) else {
-        return;
-    };
-    state.sync.queue_at(position, Item::Node);
 }
 
 /// Returns the catalog's node if it belongs to another live agent with the same name. This agent
