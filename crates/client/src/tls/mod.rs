@@ -390,12 +390,15 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(clean_pem(&text).into_bytes())
 }
 
-/// Removes byte-order marks and indentation, because the PEM parser accepts neither. Concatenated
-/// files may each start with a byte-order mark, and text that was copied from YAML is indented.
+/// Repairs the flaws that the PEM parser does not tolerate. Concatenated files may each start with
+/// a byte-order mark, or lack their last line break. Text that was copied from YAML is indented.
 fn clean_pem(text: &str) -> String {
+    let separated = text
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN ", "-----\n-----BEGIN ");
     let mut cleaned = String::new();
-    for line in text.lines() {
-        cleaned.push_str(line.trim_matches(['\u{feff}', ' ', '\t']));
+    for line in separated.lines() {
+        cleaned.push_str(line.trim_matches([' ', '\t']));
         cleaned.push('\n');
     }
     cleaned
@@ -499,6 +502,20 @@ mod tests {
                 .err()
                 .map(String::from);
             assert_eq!(refused.as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn files_that_were_joined_without_a_line_break_keep_all_their_certificates() {
+        let pem = |name: &str| {
+            let generated = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+            generated.cert.pem().trim_end().to_owned()
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("chain.pem");
+        for between in ["", "\u{feff}", "\r\n"] {
+            fs::write(&file, [pem("leaf"), pem("middle")].join(between)).unwrap();
+            assert_eq!(certificates(&file).unwrap().len(), 2, "{between:?}");
         }
     }
 
