@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 from authority import Pebble, Relay, Reply, expire, self_signed
@@ -23,7 +24,7 @@ from balancers import (
     wait_for_problem,
 )
 
-from harness import Agent, dev_agent, eventually
+from harness import Agent, dev_agent, eventually, fetch
 
 
 def record(agent: Agent) -> dict[str, Any]:
@@ -240,3 +241,33 @@ def test_an_ingress_gateway_reports_its_file_until_it_stops(sandbox):
     assert gateway.stop() == 0
     assert "a certificate has expired" in gateway.log()
     assert agent.api.status("/v1/kv/tribune/certificate-reports/?keys") == 404
+
+
+def test_a_challenge_that_fails_but_stays_pending_gives_way_to_the_other_kind(sandbox):
+    """Some CAs keep retrying a failed challenge, and report its error only in the challenge."""
+    error = {"type": "urn:ietf:params:acme:error:connection", "detail": "port 80 is closed"}
+    http_challenges: dict[str, dict[str, Any]] = {}
+
+    def fail_http(path: str, ask: Callable[[], Reply]) -> Reply:
+        if path in http_challenges:
+            nonce = fetch(pebble.port, "/nonce-plz", tls=pebble.api_tls).headers["Replay-Nonce"]
+            headers = {"Content-Type": "application/json", "Replay-Nonce": nonce}
+            return Reply(200, headers, json.dumps(http_challenges[path]).encode())
+        reply = ask()
+        if path.startswith("/authZ/"):
+            authorization = json.loads(reply.body)
+            for challenge in authorization["challenges"]:
+                if challenge["type"] == "http-01":
+                    challenge["error"] = error
+                    http_challenges[urlsplit(challenge["url"]).path] = challenge
+            reply.body = json.dumps(authorization).encode()
+        return reply
+
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    relay = Relay(sandbox, pebble, fail_http)
+    pebble.resolve_to(FIRST)
+    balancer = start(agent, pebble, FIRST, directory=relay.directory)
+    register(agent, HOST)
+
+    eventually(lambda: "port 80 is closed" in balancer.process.log(), "the CA's reason")
+    balancer.wait_for_serial()

@@ -103,7 +103,7 @@ pub(crate) async fn run(
         record,
         early,
         account_index: 0,
-        is_order_invalid: false,
+        has_order_failed: false,
     };
     // `obtain` may fail or be cancelled midway, so it notes in `attempt` what the cleanup needs.
     let outcome = match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await {
@@ -135,9 +135,9 @@ struct Attempt<'a> {
     /// that the CA does not know is deleted only at this index, because another load balancer may
     /// have stored a new one meanwhile.
     account_index: u64,
-    /// True once `obtain` has seen that the CA has marked the order as invalid. Such an order
-    /// cannot be resumed, so `fail` deletes it from the KV store.
-    is_order_invalid: bool,
+    /// True once `obtain` has seen that the order is invalid, or fails its validation. Such an
+    /// order is not resumed, so `fail` deletes it from the KV store.
+    has_order_failed: bool,
 }
 
 impl Attempt<'_> {
@@ -165,16 +165,20 @@ impl Attempt<'_> {
             self.publish_challenge(&challenge).await?;
             order::request_validation(&mut order, &self.transport, challenge.kind).await?;
         }
-        if order::wait(&mut order, &self.transport).await? == OrderStatus::Ready {
-            order::finalize(&mut order, &self.transport, self.name, &key).await?;
-        }
-
         // A validation error names the challenge type, so that the next attempt tries the other
         // one. A resumed order may have no recorded type; assume HTTP-01 then.
         let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
+        let waited = order::wait_for_validation(&mut order, &self.transport, challenge_kind).await;
+        self.has_order_failed = matches!(waited, Err(AcmeError::Validation { .. }));
+        waited?;
+        if order.state().status == OrderStatus::Ready {
+            order::finalize(&mut order, &self.transport, self.name, &key).await?;
+        }
+        order::wait_for_signature(&mut order, &self.transport).await?;
+
         let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
         // Record the order's status for `fail` before `chain?` below can return early.
-        self.is_order_invalid = order.state().status == OrderStatus::Invalid;
+        self.has_order_failed = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
             chain: chain?,
             key: key.serialize_pem(),
@@ -310,7 +314,7 @@ impl Attempt<'_> {
             self.shared.uncount_name(self.name).await?;
         }
         let mut ops = Vec::new();
-        if self.is_order_invalid {
+        if self.has_order_failed {
             let open_order = self.shared.config.keys.open_order(self.name);
             // A deletion must not copy the stored order's private key to the KV history.
             self.shared.require_no_history(&open_order).await?;

@@ -13,7 +13,7 @@ use instant_acme::{
     Error, Identifier, NewOrder, Order, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Transport;
 use super::transport::detail;
@@ -24,6 +24,9 @@ use crate::store::Certificate;
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
+/// How long a CA may go on retrying a challenge that has failed, before the attempt is given up.
+/// Some CAs never mark such a challenge as invalid. Source: RFC 8555, section 8.2.
+const VALIDATION_RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Places a new order at the CA. `replaced` is the renewal identifier of the old certificate, which
 /// exempts a renewal from the CA's rate limits.
@@ -125,15 +128,15 @@ pub(crate) async fn challenge(
     }))
 }
 
-/// Returns the first of `kinds` that the CA is already validating, or else the first that it
-/// offers.
+/// Returns the first of `kinds` that the CA is already validating without an error, or else the
+/// first that it offers.
 fn choose_kind(offers: &[Challenge], kinds: &[ChallengeKind]) -> Option<ChallengeKind> {
     let mut first_offered = None;
     for &kind in kinds {
         let Some(offer) = offers.iter().find(|offer| offer.r#type == type_of(kind)) else {
             continue;
         };
-        if offer.status == ChallengeStatus::Processing {
+        if offer.status == ChallengeStatus::Processing && offer.error.is_none() {
             return Some(kind);
         }
         first_offered = first_offered.or(Some(kind));
@@ -169,31 +172,57 @@ pub(crate) async fn request_validation(
     }
 }
 
-/// Polls the order while the CA validates or signs. The caller must apply a timeout.
-pub(crate) async fn wait(
+/// Polls the order while the CA validates `challenge`. The caller must apply a timeout.
+///
+/// # Errors
+/// Fails with the CA's reason if it keeps retrying the challenge without success.
+pub(crate) async fn wait_for_validation(
     order: &mut Order,
     transport: &Transport,
-) -> Result<OrderStatus, AcmeError> {
+    challenge: ChallengeKind,
+) -> Result<(), AcmeError> {
+    let started_at = Instant::now();
     let mut pause = POLL_PAUSE_MIN;
-    while matches!(
-        order.state().status,
-        OrderStatus::Pending | OrderStatus::Processing
-    ) {
-        let retry_after = transport
-            .last_response()
-            .retry_after_ms
-            .map(Duration::from_millis);
-        sleep(pause.max(retry_after.unwrap_or_default())).await;
-        pause = POLL_PAUSE_MAX.min(pause * 3 / 2);
-        order
-            .refresh()
-            .await
-            .map_err(|error| transport.explain(error))?;
+    while order.state().status == OrderStatus::Pending {
+        if started_at.elapsed() >= VALIDATION_RETRY_TIME_MAX
+            && let Some(reason) = validation_error(order, challenge).await
+        {
+            return Err(AcmeError::Validation { challenge, reason });
+        }
+        poll(order, transport, &mut pause).await?;
     }
-    Ok(order.state().status)
+    Ok(())
 }
 
-/// Sends the CA a signing request for `name` and `key`, and waits until the CA has handled it.
+/// Polls the order while the CA signs the certificate. The caller must apply a timeout.
+pub(crate) async fn wait_for_signature(
+    order: &mut Order,
+    transport: &Transport,
+) -> Result<(), AcmeError> {
+    let mut pause = POLL_PAUSE_MIN;
+    while order.state().status == OrderStatus::Processing {
+        poll(order, transport, &mut pause).await?;
+    }
+    Ok(())
+}
+
+/// Waits for `pause`, or as long as the CA has asked, and reads the order again. It also lengthens
+/// `pause` for the next call.
+async fn poll(
+    order: &mut Order,
+    transport: &Transport,
+    pause: &mut Duration,
+) -> Result<(), AcmeError> {
+    let retry_after_ms = transport.last_response().retry_after_ms.unwrap_or_default();
+    sleep(Duration::from_millis(retry_after_ms).max(*pause)).await;
+    *pause = POLL_PAUSE_MAX.min(*pause * 3 / 2);
+    let refreshed = order.refresh().await;
+    refreshed
+        .map(drop)
+        .map_err(|error| transport.explain(error))
+}
+
+/// Sends the CA a signing request for `name` and `key`.
 pub(crate) async fn finalize(
     order: &mut Order,
     transport: &Transport,
@@ -209,7 +238,7 @@ pub(crate) async fn finalize(
         .finalize_csr(request.der())
         .await
         .map_err(|error| transport.explain(error))?;
-    wait(order, transport).await.map(drop)
+    Ok(())
 }
 
 /// Downloads the certificate chain of a finished order, or returns the reason why the order failed.
@@ -220,7 +249,7 @@ pub(crate) async fn certificate(
 ) -> Result<String, AcmeError> {
     if order.state().status == OrderStatus::Invalid {
         let order_error = order.state().error.as_ref().map(detail);
-        return Err(match validation_error(order).await {
+        return Err(match validation_error(order, challenge).await {
             Some(reason) => AcmeError::Validation { challenge, reason },
             None => {
                 AcmeError::Refusal(order_error.unwrap_or_else(|| "the order has expired".into()))
@@ -259,13 +288,17 @@ pub(crate) fn describe(
     ))
 }
 
-/// Returns the CA's reason for failing a challenge of the order, if it gives one.
-async fn validation_error(order: &mut Order) -> Option<String> {
+/// Returns the CA's reason for failing the order's challenge of this kind, if it gives one.
+async fn validation_error(order: &mut Order, kind: ChallengeKind) -> Option<String> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await?.ok()?;
     let challenges = &authorization.refresh().await.ok()?.challenges;
-    challenges
-        .iter()
+    // A resumed order may have failed with another kind than the one that was last recorded.
+    let is_relevant = |challenge: &&Challenge| {
+        challenge.r#type == type_of(kind) || challenge.status == ChallengeStatus::Invalid
+    };
+    let mut relevant = challenges.iter().filter(is_relevant);
+    relevant
         .find_map(|challenge| challenge.error.as_ref())
         .map(detail)
 }
