@@ -30,7 +30,7 @@ use tribune_base::rlimit;
 use tribune_base::task::boxed;
 use tribune_certificates::expiry;
 use tribune_cli_base::console::runtime;
-use tribune_cli_base::log::install_log;
+use tribune_cli_base::log::{BackgroundErrors, install_log};
 use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
 use tribune_client::{Client, raw};
@@ -121,7 +121,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 }));
             }
 
-            reload_until_stopped(console, flags, &mut balancing).await
+            reload_until_stopped(flags, &mut balancing).await
         };
         let mut stop_signals = match serving.await {
             Ok(stop_signals) => stop_signals,
@@ -147,11 +147,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Applies the configuration again whenever that is needed, until the first signal to stop. Returns
 /// the source of further such signals.
-async fn reload_until_stopped(
-    console: &mut Console,
-    flags: &Parsed,
-    balancing: &mut Balancing,
-) -> Result<Ends, Failure> {
+async fn reload_until_stopped(flags: &Parsed, balancing: &mut Balancing) -> Result<Ends, Failure> {
+    let errors = BackgroundErrors::start()?;
     let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
     let mut stop_signals = Ends::listen().map_err(signal_failure)?;
     loop {
@@ -167,7 +164,7 @@ async fn reload_until_stopped(
             Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
             Err(failure) => Err(failure),
         };
-        report_reload(console, reloaded_part(flags), outcome);
+        report_reload(&errors, reloaded_part(flags), outcome);
     }
 }
 
@@ -204,7 +201,7 @@ fn reloaded_part(flags: &Parsed) -> &'static str {
 
 /// Logs the outcome of a reload. `what` is "configuration" or "certificates". A failure is also
 /// printed to standard error, which scripts may watch.
-fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>) {
+fn report_reload(errors: &BackgroundErrors, what: &str, outcome: Result<(), Failure>) {
     match outcome.map_err(|failure| failure.text.unwrap_or_default()) {
         Ok(()) => tracing::info!("the load balancer has reloaded its {what}"),
         Err(error) => {
@@ -212,7 +209,7 @@ fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>
                 error,
                 "the load balancer cannot reload, and keeps its old {what}"
             );
-            console.error_lines(&format!("Keeping the old {what}: {error}"));
+            errors.print(&format!("Keeping the old {what}: {error}"));
         }
     }
 }
