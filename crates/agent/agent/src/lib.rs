@@ -29,5 +29,5 @@ mod threads;
 mod watch_handlers;
 mod xds_server;
 
-pub use self::preflight::preflight;
+pub use self::preflight::{check_balancer_files, preflight};
 pub use self::run::{AgentExit, run, run_embedded};

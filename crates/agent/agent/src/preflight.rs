@@ -9,9 +9,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
+use tribune_balancer::LoadBalancer;
 use tribune_base::Failure;
 use tribune_config::RuntimeConfig;
-use tribune_config::runtime::{BalancerConfig, ListenAddress, PortClaim};
+use tribune_config::runtime::{BalancerConfig, FrontDoorConfig, ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
 use tribune_membership::{pool_marks, self_registration, wan_pool};
 use tribune_ordering::Order as _;
@@ -151,7 +152,23 @@ fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failu
             ReloadableProber::prepare(config)?;
         }
     }
-    for balancer in &config.load_balancers {
+    warnings.extend(check_balancer_files(
+        &config.load_balancers,
+        &config.front_doors,
+    )?);
+    Ok(warnings)
+}
+
+/// Loads the files that load balancers name. Returns a warning for each that cannot be read here.
+///
+/// # Errors
+/// If a file can be read, but is invalid.
+pub fn check_balancer_files(
+    plain: &[LoadBalancer],
+    front_doors: &[FrontDoorConfig],
+) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for balancer in plain {
         let files = [
             &balancer.cert_file,
             &balancer.key_file,
@@ -166,7 +183,7 @@ fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failu
             load_balancers::plain::tls_configs(balancer)?;
         }
     }
-    for front_door in &config.front_doors {
+    for front_door in front_doors {
         if is_readable_or_warn(tribune_front_door::files(front_door), &mut warnings) {
             tribune_front_door::check(front_door)?;
         }

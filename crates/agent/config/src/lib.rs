@@ -34,6 +34,7 @@ pub mod validation;
 pub mod value;
 
 use serde_json::Value as Json;
+use tribune_balancer_core::LoadBalancer;
 
 pub use self::environment::{Environment, Machine};
 use self::error::Findings;
@@ -42,8 +43,8 @@ pub use self::flags::{AgentArgs, parse_agent_args};
 pub use self::gossip_pool::GossipPool;
 pub use self::listen_addresses::cloud::{CloudJoin, CloudJoinError, Provider};
 pub use self::local_services::settings as local_service_settings;
-use self::runtime::Host;
 pub use self::runtime::RuntimeConfig;
+use self::runtime::{FrontDoorConfig, Host};
 use self::settings::Settings;
 pub use self::tls::{RpcTls, TlsListener, TlsSettingsError, provider as tls_provider};
 pub use self::validation::hardened::open_parts;
@@ -62,6 +63,18 @@ pub struct Loaded {
     pub unused: Vec<String>,
     /// The merged settings, kept so that a reload can find out which keys have changed.
     pub settings: Settings,
+}
+
+/// What the files that [`validate_any`] has accepted are meant for.
+#[derive(Debug)]
+pub enum Validated {
+    Agent(Box<Loaded>),
+    /// The files contain nothing but `load_balancer` blocks, as for `tribune lb`.
+    Balancers {
+        plain: Vec<LoadBalancer>,
+        front_doors: Vec<FrontDoorConfig>,
+        warnings: Vec<String>,
+    },
 }
 
 /// Loads the configuration of the `agent` command, for the machine that it runs on.
@@ -85,17 +98,48 @@ pub fn expand_address(text: &str) -> Result<String, Box<dyn std::error::Error>> 
     Ok(address_templates::expand(text, &Machine.addresses())?.text)
 }
 
-/// Loads the configuration for the `validate` command. The files may be meant for another machine.
+/// Loads an agent's configuration in order to check it. The files may be meant for another machine.
 ///
 /// # Errors
 /// Returns every mistake in the configuration.
 pub fn validate(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
+    let (settings, findings) = read_sources(args, environment)?;
+    validate_agent(settings, findings, environment)
+}
+
+/// Like [`validate`], for files that may be meant for `tribune lb` instead of an agent.
+///
+/// # Errors
+/// Returns every mistake in the configuration.
+pub fn validate_any(
+    args: &AgentArgs,
+    environment: &dyn Environment,
+) -> Result<Validated, ConfigErrors> {
+    let (settings, mut findings) = read_sources(args, environment)?;
+    let keys: Vec<_> = settings.rows().map(|(row, _)| row.key).collect();
+    if keys == ["load_balancer"] {
+        let (plain, front_doors) = validation::load_balancers::read(&settings, &mut findings);
+        return Ok(Validated::Balancers {
+            plain,
+            front_doors,
+            warnings: findings.finish()?,
+        });
+    }
+    let loaded = validate_agent(settings, findings, environment)?;
+    Ok(Validated::Agent(Box::new(loaded)))
+}
+
+fn validate_agent(
+    settings: Settings,
+    findings: Findings,
+    environment: &dyn Environment,
+) -> Result<Loaded, ConfigErrors> {
     let host = Host {
         environment,
         is_local: false,
         running: None,
     };
-    let mut loaded = load_for(args, host)?;
+    let mut loaded = build_for(settings, findings, host)?;
     loaded.warnings.append(&mut loaded.remarks);
     if !loaded.unused.is_empty() {
         let keys = loaded.unused.join(", ");
@@ -179,11 +223,20 @@ pub fn reload(
     })
 }
 
-/// Reads and merges all sources, and builds the configuration for `host`. `Findings` collects the
-/// errors and warnings of every stage, so that the user sees them all at once.
+/// Reads and merges all sources, and builds the configuration for `host`.
 fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
+    let (settings, findings) = read_sources(args, host.environment)?;
+    build_for(settings, findings, host)
+}
+
+/// Reads and merges all sources. It fails only if one is unreadable. Other mistakes stay in the
+/// `Findings`, so that the user sees those of every stage at once.
+fn read_sources(
+    args: &AgentArgs,
+    environment: &dyn Environment,
+) -> Result<(Settings, Findings), ConfigErrors> {
     let mut findings = Findings::default();
-    let mut settings = sources::read(args, host.environment, &mut findings);
+    let settings = sources::read(args, environment, &mut findings);
     let has_unreadable_source = findings
         .errors
         .iter()
@@ -191,7 +244,15 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     if has_unreadable_source {
         return Err(ConfigErrors(findings.errors));
     }
+    Ok((settings, findings))
+}
 
+/// Builds an agent's configuration for `host`.
+fn build_for(
+    mut settings: Settings,
+    mut findings: Findings,
+    host: Host,
+) -> Result<Loaded, ConfigErrors> {
     findings.warnings.extend(settings.resolve_aliases());
     // Set the values that `hardened` implies, and report the settings that contradict them.
     validation::hardened::require(&mut settings, &mut findings);

@@ -1,7 +1,7 @@
 //! `validate`: reads configuration files as the agent would, and starts nothing.
 
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, hints};
-use tribune_config::{AgentArgs, Machine, validate};
+use tribune_config::{AgentArgs, Machine, Validated, validate_any};
 
 pub const COMMAND: Command = Command {
     name: "validate",
@@ -9,9 +9,11 @@ pub const COMMAND: Command = Command {
     arguments: "[options] FILE_OR_DIRECTORY...",
     help: "
 Reads configuration files and directories as an agent would, and reports any
-errors. The command exits with 0 if the configuration is valid.
+errors. The command exits with 0 if the configuration is valid. Files with
+nothing but load_balancer blocks are checked as files for `{program} lb`.
 
     $ {program} validate /etc/tribune.d
+    $ {program} validate front-door.hcl
 ",
     flags: &[
         Flag::text(
@@ -46,17 +48,28 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         config_format: Some(format.to_string()),
         ..AgentArgs::default()
     };
-    let loaded = match validate(&args, &Machine) {
-        Ok(loaded) => loaded,
+    let validated = match validate_any(&args, &Machine) {
+        Ok(validated) => validated,
         Err(errors) => {
             console.error_lines(&format!("Config validation failed: {errors}"));
             console.hint(&hints::invalid_configuration());
             return Err(Failure::code(1));
         }
     };
-    let startup_warnings = tribune_agent::preflight(&loaded.config)
-        .map_err(|why| Failure::of_error("Config validation failed", &why))?;
-    for warning in loaded.warnings.iter().chain(&startup_warnings) {
+    let (warnings, startup_check) = match &validated {
+        Validated::Agent(loaded) => (&loaded.warnings, tribune_agent::preflight(&loaded.config)),
+        Validated::Balancers {
+            plain,
+            front_doors,
+            warnings,
+        } => (
+            warnings,
+            tribune_agent::check_balancer_files(plain, front_doors),
+        ),
+    };
+    let startup_warnings =
+        startup_check.map_err(|why| Failure::of_error("Config validation failed", &why))?;
+    for warning in warnings.iter().chain(&startup_warnings) {
         console.error(warning);
     }
     if !flags.bool("quiet") {

@@ -183,10 +183,23 @@ impl LoadBalancer {
     /// # Errors
     /// Reports the first invalid setting.
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
+        LoadBalancer::parse_among(block, &[])
+    }
+
+    /// Like [`LoadBalancer::parse`], for a block from which the caller has taken `other_keys`. The
+    /// error for an unknown key lists those as valid too.
+    ///
+    /// # Errors
+    /// Reports the first invalid setting.
+    pub fn parse_among(
+        block: &Value,
+        other_keys: &[&'static str],
+    ) -> Result<LoadBalancer, SettingsError> {
         let mut block = block.clone();
         let limits = take_limits(&mut block)?;
         check_timeout_units(&block)?;
-        let settings = LoadBalancer::deserialize(block).map_err(|error| block_error(&error))?;
+        let settings =
+            LoadBalancer::deserialize(block).map_err(|error| block_error(&error, other_keys))?;
         settings.check()?;
         Ok(LoadBalancer { limits, ..settings })
     }
@@ -348,10 +361,13 @@ fn take_limits(block: &mut Value) -> Result<Limits, SettingsError> {
     Ok(limits)
 }
 
-/// Converts serde's error for a configuration block. serde does not know the keys of `Limits`, so
-/// they are added to the list of valid keys that it prints for an unknown key.
-fn block_error(error: &serde_json::Error) -> SettingsError {
-    let names: String = Limits::time_names()
+/// Converts serde's error for a configuration block. serde knows neither the keys of `Limits` nor
+/// `other_keys`, so they are added to the list of valid keys that it prints for an unknown key.
+fn block_error(error: &serde_json::Error, other_keys: &[&'static str]) -> SettingsError {
+    let names: String = other_keys
+        .iter()
+        .copied()
+        .chain(Limits::time_names())
         .chain(Limits::count_names())
         .map(|name| format!("`{name}`, "))
         .collect();

@@ -110,12 +110,11 @@ fn the_keys_of_checks_are_described() {
 
 #[test]
 fn the_keys_and_defaults_of_load_balancers_are_described() {
-    let sample = front_door();
-    let mut keys = probe("load_balancer", &sample, BalancerConfig::parse);
-    // The error for an unknown key at the top omits the keys that only front doors have.
-    for key in tribune_routes::settings::KEYS {
-        keys.insert(format!("load_balancer.{key}"));
-    }
+    let mut sample = front_door();
+    // The settings for tags are refused without these two.
+    sample["routes_from_tags"] = json!(true);
+    sample["allowed_hosts"] = json!(["*.example.org"]);
+    let keys = probe("load_balancer", &sample, BalancerConfig::parse);
     assert_described("load_balancer", &keys);
 }
 
@@ -240,7 +239,8 @@ fn probe<T: Debug + PartialEq, E: Debug + Display>(
 
         for key in listed.split(", ").map(|key| key.trim_matches('`')) {
             let full_name = format!("{}.{key}", block.name);
-            if let Some(default) = literal_default(&full_name) {
+            let is_required_by_sample = full_name == "load_balancer.routes_from_tags";
+            if !is_required_by_sample && let Some(default) = literal_default(&full_name) {
                 let with_default = parse(&block.with_key(sample, key, default));
                 assert_eq!(with_default.unwrap(), unchanged, "{full_name}");
             }

@@ -108,7 +108,7 @@ fn parse_basic_settings(
     if only_routes_have_tls && let Some(keys) = settings.as_object_mut() {
         keys.insert("instance_tls".to_owned(), true.into());
     }
-    let mut balancer = LoadBalancer::parse(&settings)?;
+    let mut balancer = LoadBalancer::parse_among(&settings, front_door::KEYS)?;
     if only_routes_have_tls {
         balancer.instance_tls = false;
     }

@@ -421,3 +421,25 @@ fn a_front_door_routes_what_its_token_may_read_and_says_if_that_is_nothing() {
     await_answer(address, "/api", "api /api");
     await_answer(address, "/web", "web /web");
 }
+
+#[test]
+fn validate_checks_the_file_of_a_balancer() {
+    let dir = temp_dir();
+    let file = dir.path().join("front-door.hcl");
+    let not_pem = dir.path().join("empty.pem");
+    std::fs::write(&not_pem, "").unwrap();
+    let certificate = format!("cert_file = {not_pem:?}\nkey_file = {not_pem:?}");
+    for (setting, expected_code, expected_text) in [
+        ("", 0, "Configuration is valid!"),
+        ("proxy_protocol = true", 1, "`proxy_protocol_from`"),
+        (&certificate, 1, "empty.pem"),
+    ] {
+        // An agent could not use this address, because its own API is there.
+        let listen = "listen = \"127.0.0.1:8500\"";
+        let block = format!("load_balancer {{\n{listen}\nroutes_from_tags = true\n{setting}\n}}");
+        std::fs::write(&file, block).unwrap();
+        let (code, said) = run(&["validate", file.to_str().unwrap()]);
+        assert_eq!(code, Some(expected_code), "{said}");
+        assert!(said.contains(expected_text), "{said}");
+    }
+}
