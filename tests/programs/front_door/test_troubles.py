@@ -1,12 +1,27 @@
 """What an operator sees of a front door whose routes do not work."""
 
+import fcntl
 import json
 import re
+import signal
+import subprocess
+import sys
+import termios
 from typing import Any
 
 from balancers import FIRST, HOST, SECOND, register
 
-from harness import Agent, Instance, Process, acl_agent, dev_agent, eventually, fetch, is_listening
+from harness import (
+    Agent,
+    Instance,
+    Process,
+    acl_agent,
+    dev_agent,
+    eventually,
+    fetch,
+    is_listening,
+    tribune_binary,
+)
 
 STATUS_PORT = 9090
 STATUS_FLAG = f"-status-listen=127.0.0.1:{STATUS_PORT}"
@@ -41,6 +56,12 @@ def wait_for_problems(agent: Agent, *ids: str) -> list[dict[str, Any]]:
 
     eventually(lambda: tuple(it["ID"] for it in current()) == ids, f"the problems {ids}")
     return current()
+
+
+def is_full(pipe: Any) -> bool:
+    """A pipe holds 16 pages, which need not be filled completely."""
+    waiting = int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
+    return waiting > fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ) * 3 // 4
 
 
 def gauge(name: str) -> float:
@@ -106,7 +127,7 @@ def test_a_missing_permission_for_the_mesh_is_named(sandbox):
     token = agent.api.create_token(rules=READ + REPORT)["SecretID"]
     routes = [{"service": "api", "mesh": True}]
     block = {"listen": f"{FIRST}:80", "mesh_service": "edge", "routes": routes}
-    start(agent, block, f"-token={token}", STATUS_FLAG)
+    start(agent, {**block, "show_error_details": True}, f"-token={token}", STATUS_FLAG)
 
     cause = 'service:write on mesh_service "edge"'
     (problem,) = wait_for_problems(agent, f"balancer-failing/node1/{FIRST}:80")
@@ -152,3 +173,29 @@ def test_the_debug_archive_has_the_routes_without_their_secrets(sandbox):
     (table,) = json.loads(text)
     assert sorted(route["Hosts"] for route in table["Routes"]) == [["old.test"], [HOST]]
     assert "SECRET" not in text
+
+
+def test_a_balancer_whose_output_is_not_read_follows_the_catalog_and_stops(sandbox):
+    agent = dev_agent(sandbox)
+    register(agent, HOST)
+    config = config_flag(sandbox, from_tags(FIRST, access_log={"path": "-"}))
+    command = [tribune_binary(), "lb", f"-http-addr={agent.api.host}:{agent.api.port}", config]
+    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    balancer = sandbox.enter_context(subprocess.Popen(command, **output))
+    sandbox.callback(balancer.kill)
+
+    def status(host: str, path: str = "/") -> int:
+        return fetch(80, path, host=FIRST, headers={"Host": host}).status
+
+    eventually(lambda: is_listening(80, FIRST) and status(HOST) == 200, "the first route")
+    # These lines of the access log are more than a pipe holds.
+    for _ in range(200):
+        status(HOST, "/" + "x" * 1500)
+    eventually(lambda: is_full(balancer.stdout), "a full pipe")
+    config_flag(sandbox, from_tags(FIRST, no_such_key=1))
+    balancer.send_signal(signal.SIGHUP)
+
+    Instance(agent, "blog-1").register("blog", f"urlprefix-second.{HOST}/")
+    eventually(lambda: status("second." + HOST) == 200, "a new route")
+    balancer.terminate()
+    assert balancer.wait(timeout=30) == 0

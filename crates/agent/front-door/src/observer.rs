@@ -25,6 +25,8 @@ use crate::certificates::SharedAcme;
 use crate::health::{HealthInspector, Problems};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
+/// The headers that decide a request's route, but that only a trusted proxy may send.
+const ONLY_FROM_PROXIES: [&str; 3] = ["x-forwarded-port", "x-forwarded-proto", "x-real-ip"];
 
 /// A read-only handle for inspecting a running load balancer. Its list of listeners is fixed when
 /// it is created, but everything else reflects the current state.
@@ -198,7 +200,7 @@ impl Observer {
         let Some(proxy) = question.client.filter(|client| self.edge.trusts(*client)) else {
             question
                 .headers
-                .retain(|(name, _)| name != "x-forwarded-proto");
+                .retain(|(name, _)| !ONLY_FROM_PROXIES.contains(&name.as_str()));
             return question;
         };
         let headers = question.headers.iter();
@@ -256,7 +258,8 @@ impl Observer {
             && let Some(route) = matched_route
         {
             self.add_backends(&mut report, route, question.split_url().host);
-            report.obstacle = self.missing_auth_server(route).unwrap_or_default();
+            let missing_server = self.missing_auth_server(&table, &explanation.listener, route);
+            report.obstacle = missing_server.unwrap_or_default();
         }
         // A request whose route depends on service tags waits a limited time for the first read of
         // the catalog, and then gets a 503.
@@ -324,8 +327,10 @@ impl Observer {
 
     /// A route can have each request approved by an external authentication service. Returns an
     /// error message if `route` does so and that service has no usable instance.
-    fn missing_auth_server(&self, route: &Route) -> Option<String> {
-        let mut servers = route.steps.iter().filter_map(Step::backend);
+    fn missing_auth_server(&self, table: &Table, listener: &str, route: &Route) -> Option<String> {
+        let of_listener = table.listener_middlewares(listener).into_iter();
+        let listener_steps = of_listener.flat_map(|entry| &entry.route.steps);
+        let mut servers = listener_steps.chain(&route.steps).filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
         Some(format!(
             "503, because the authentication service {missing} has no instance"

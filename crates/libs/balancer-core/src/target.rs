@@ -214,6 +214,8 @@ struct Statistics {
     since_ms: AtomicU64,
     /// The number of requests or connections in progress.
     open: AtomicU32,
+    /// How many of the open requests have become tunnels, such as WebSockets.
+    tunnels: AtomicU32,
     requests: AtomicU64,
     errors: AtomicU64,
     /// The failures since the last success.
@@ -357,6 +359,13 @@ impl Target {
         self.statistics.open.load(Relaxed)
     }
 
+    /// Returns true if the instance has `open_max` requests in progress. Tunnels do not count,
+    /// because they may stay open and idle for days.
+    pub(crate) fn is_full(&self, open_max: u32) -> bool {
+        let tunnels = self.statistics.tunnels.load(Relaxed);
+        self.open().saturating_sub(tunnels) >= open_max
+    }
+
     /// Remembers how long the instance took to answer.
     pub fn add_latency(&self, time: Duration, now: Duration) {
         self.statistics.latencies.add(time, now);
@@ -423,7 +432,7 @@ impl Target {
                 "it failed, and gets requests again in {} s: {reason}",
                 retry_in_ms.div_ceil(1000)
             )
-        } else if self.open() >= open_max {
+        } else if self.is_full(open_max) {
             "it has reached max_requests".to_owned()
         } else {
             other_reason.to_owned()
@@ -468,9 +477,28 @@ impl Target {
 #[derive(Debug)]
 pub struct OpenRequest(Arc<Statistics>);
 
+impl OpenRequest {
+    /// Marks the request as a tunnel. It still counts as load, but not against `max_requests`.
+    pub fn into_tunnel(self) -> OpenTunnel {
+        self.0.tunnels.fetch_add(1, Relaxed);
+        OpenTunnel(self)
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Counts a request that has switched to another protocol, until this guard is dropped.
+#[derive(Debug)]
+pub struct OpenTunnel(OpenRequest);
+
+impl Drop for OpenTunnel {
+    fn drop(&mut self) {
+        let OpenRequest(statistics) = &self.0;
+        statistics.tunnels.fetch_sub(1, Relaxed);
     }
 }
 
@@ -540,6 +568,17 @@ mod tests {
         let warmth = [10, 11, 15, 20, 99].map(|at| target.warmth(10 * SECOND, at * SECOND));
         assert_eq!(warmth, [10, 10, 50, 100, 100]);
         assert_eq!(target.warmth(Duration::ZERO, 10 * SECOND), 100);
+    }
+
+    #[test]
+    fn a_tunnel_counts_as_load_but_not_against_the_limit() {
+        let target = Target::new(Instance::default(), Duration::ZERO);
+        let tunnel = target.begin().into_tunnel();
+        assert_eq!((target.open(), target.is_full(1)), (1, false));
+        let _request = target.begin();
+        assert_eq!((target.open(), target.is_full(1)), (2, true));
+        drop(tunnel);
+        assert_eq!((target.open(), target.is_full(1)), (1, true));
     }
 
     #[test]

@@ -7,7 +7,6 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
@@ -17,6 +16,7 @@ use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
+use crate::chain::Chain;
 use crate::middlewares::PlannedStep;
 use crate::middlewares::in_flight::Permit;
 use crate::plan::Plan;
@@ -25,9 +25,9 @@ use crate::sticky::Affinity;
 
 #[derive(Default)]
 pub(crate) struct OpenExchange {
-    /// The entry of the routing table that the request has matched.
-    route: OnceCell<Arc<Entry>>,
-    /// The number of the route's steps (middleware such as authentication or header edits), up to
+    /// The route that the request has matched, with the middlewares of its listener.
+    chain: OnceCell<Chain>,
+    /// The number of the chain's steps (middleware such as authentication or header edits), up to
     /// and including the last one that the request has reached and that edits response headers.
     /// Only those steps get to edit the response, in reverse order.
     reached_step_count: Cell<usize>,
@@ -40,7 +40,7 @@ pub(crate) struct OpenExchange {
     /// The request's record for the log, which is completed when the exchange is dropped.
     record: OnceCell<Record>,
     /// A route may divide its traffic among several backends. This is the index of the backend that
-    /// gets the request, which is kept for the log.
+    /// gets the request, which is kept for the log and the sticky cookie.
     split: Cell<Option<usize>>,
     /// True if the request is a probe, whose response says how far it has come.
     is_probe: Cell<bool>,
@@ -52,8 +52,6 @@ pub(crate) struct OpenExchange {
 struct Stickiness {
     /// The backend and the instance that the client's sticky cookie asks for.
     sent: Option<Affinity>,
-    /// The index of the chosen backend, among those over which the route splits its traffic.
-    split: usize,
     /// The hash by which the sticky cookie will name the instance that is serving the request.
     /// `None` if no instance has been tried yet, or if the last one has failed.
     pin: Option<u64>,
@@ -76,18 +74,22 @@ impl OpenExchange {
 
     /// Returns the last stage that the request has reached.
     fn stage(&self) -> Stage {
-        match self.route.get() {
+        match self.route() {
             Some(_) if self.split.get().is_some() => Stage::Instance,
             Some(entry) if !entry.route.is_closed() => Stage::Middleware,
             _ => Stage::Route,
         }
     }
 
-    pub fn set_route(&self, entry: &Arc<Entry>) {
-        self.route.get_or_init(|| entry.clone());
+    pub fn set_chain(&self, chain: &Chain) {
+        self.chain.get_or_init(|| chain.clone());
     }
 
-    /// Arranges for the route's steps (its middleware) from the index `position` down to 0 to edit
+    fn route(&self) -> Option<&Entry> {
+        self.chain.get().map(|chain| &*chain.route)
+    }
+
+    /// Arranges for the chain's steps (its middleware) from the index `position` down to 0 to edit
     /// the response. This only records the position: `answer` makes the edits once the response is
     /// ready.
     ///
@@ -102,15 +104,10 @@ impl OpenExchange {
         self.permits.borrow_mut().push(permit);
     }
 
-    /// Enables the sticky cookie for this request. `split` is the index of the chosen backend among
-    /// the route's backends, and `sent` is the client's cookie. The response sets a new cookie if
-    /// the chosen backend or instance differs from `sent`.
-    pub fn stick(&self, split: usize, sent: Option<Affinity>) {
-        self.stickiness.set(Some(Stickiness {
-            sent,
-            split,
-            pin: None,
-        }));
+    /// Enables the sticky cookie for this request. `sent` is the client's cookie. The response sets
+    /// a new cookie if the chosen backend or instance differs from `sent`.
+    pub fn stick(&self, sent: Option<Affinity>) {
+        self.stickiness.set(Some(Stickiness { sent, pin: None }));
     }
 
     /// Records which instance the sticky cookie should name. `pin` is called only if the request
@@ -124,24 +121,29 @@ impl OpenExchange {
         }
     }
 
-    fn change_response(&self, plan: &Plan, headers: &mut HeaderMap) {
-        for step in plan.steps.iter().take(self.reached_step_count.get()).rev() {
-            if let PlannedStep::ResponseHeaders(edits) = step {
+    fn apply_response_steps(&self, headers: &mut HeaderMap) {
+        let Some(chain) = self.chain.get() else {
+            return;
+        };
+        for index in (0..self.reached_step_count.get()).rev() {
+            if let Ok(Some(step)) = chain.step(index)
+                && let PlannedStep::ResponseHeaders(edits) = step.planned
+            {
                 edits.apply_to_response(headers, self.is_secure.get());
             }
         }
+    }
 
+    fn write_sticky_cookie(&self, headers: &mut HeaderMap) {
         let Some(stickiness) = self.stickiness.get() else {
             return;
         };
-        let Some(pin) = stickiness.pin else {
+        let (Some(split), Some(pin)) = (self.split.get(), stickiness.pin) else {
             return;
         };
-        let chosen = Affinity {
-            split: stickiness.split,
-            pin,
-        };
+        let chosen = Affinity { split, pin };
         if stickiness.sent != Some(chosen)
+            && let Some(plan) = self.route().and_then(Entry::attached::<Plan>)
             && let Some(sticky) = &plan.sticky
         {
             sticky.write(chosen, headers);
@@ -151,9 +153,8 @@ impl OpenExchange {
 
 impl Exchange for OpenExchange {
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
-        if let Some(plan) = self.route.get().and_then(|entry| entry.attached()) {
-            self.change_response(plan, headers);
-        }
+        self.apply_response_steps(headers);
+        self.write_sticky_cookie(headers);
         if self.is_probe.get() {
             probe::describe(self.stage(), problem, headers);
         }
@@ -194,7 +195,7 @@ impl Drop for OpenExchange {
         let Some(record) = self.record.get() else {
             return;
         };
-        let plan = self.route.get().and_then(|entry| entry.attached::<Plan>());
+        let plan = self.route().and_then(|entry| entry.attached::<Plan>());
         let split = plan
             .zip(self.split.get())
             .and_then(|(plan, position)| plan.splits.get(position));

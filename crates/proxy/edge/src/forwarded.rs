@@ -35,4 +35,10 @@ pub(crate) fn earlier_hops(head: &Parts) -> impl Iterator<Item = IpAddr> {
     values.flat_map(|value| forwarded_addresses(value.as_bytes()))
 }
 
+/// True if the `X-Forwarded-For` header that an instance gets lists more than the balancer's peer.
+pub(crate) fn lists_several_hops(head: &Parts) -> bool {
+    let hops = head.headers.get(X_FORWARDED_FOR);
+    hops.is_some_and(|hops| hops.as_bytes().contains(&b','))
+}
+
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

@@ -11,21 +11,22 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_LENGTH, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Policy;
-use tribune_balancer::proxy::router::{Decision, Dispatch, Forward, MaybePending};
+use tribune_balancer::proxy::router::{Decision, Dispatch, Fallback, MaybePending};
 use tribune_balancer::proxy::{Fault, FaultKind, Refusal, Reply, random, set_path};
 use tribune_routes::model::{
-    self, Action, Connection, Headers, Origin, Redirect, Request, Rewrite, Rewritten, Route, Step,
-    challenge_token,
+    self, Action, Connection, Headers, Origin, Redirect, Request, Route, Step, challenge_token,
 };
-use tribune_routes::table::{Entry, Found, LookupError};
+use tribune_routes::table::{Found, LookupError};
 
+use crate::chain::Chain;
 use crate::exchange::OpenExchange;
-use crate::middlewares::headers::{X_REAL_IP, host_of};
-use crate::middlewares::{Authentication, PlannedStep, forbidden, headers};
+use crate::fallback::OtherSplits;
+use crate::middlewares::headers::{X_FORWARDED_PORT, X_REAL_IP, host_of, port_header};
+use crate::middlewares::{Authentication, PlannedStep, forbidden, headers, rewrite};
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
@@ -41,7 +42,7 @@ pub(crate) struct RequestHandler<'a> {
     /// concurrency limits. It is created at the start if requests are logged or traced, and
     /// otherwise when a step first needs it.
     exchange: Option<Rc<OpenExchange>>,
-    /// The index of the route's next step to run on the request.
+    /// The index in the request's `Chain` of the next step to run.
     next_step: usize,
     /// The hash that selects an instance if the balancing policy is `Hash`. It is computed from the
     /// client's address or a header, before the route has edited the request.
@@ -51,7 +52,7 @@ pub(crate) struct RequestHandler<'a> {
 
 /// The result of looking up a request's route.
 enum Lookup {
-    Found(Arc<Entry>),
+    Found(Chain),
     /// The route depends on service tags that have not been read yet.
     Unknown,
     /// The client must repeat the request over HTTPS.
@@ -119,8 +120,8 @@ impl<'a> RequestHandler<'a> {
                 self.answer_challenge(challenges.clone(), head),
             ));
         }
-        let entry = match self.find(&routing, has_all_routes, head) {
-            Ok(Lookup::Found(entry)) => entry,
+        let chain = match self.find(&routing, has_all_routes, head) {
+            Ok(Lookup::Found(chain)) => chain,
             Ok(Lookup::Unknown) => {
                 return MaybePending::Pending(Box::pin(self.find_and_finish(head)));
             }
@@ -129,10 +130,10 @@ impl<'a> RequestHandler<'a> {
             }
             Err(refusal) => return MaybePending::Ready(Err(refusal)),
         };
-        match self.run_steps(&entry, head) {
-            Ok(Stop::Finished) => MaybePending::Ready(self.act(&entry, head)),
+        match self.run_steps(&chain, head) {
+            Ok(Stop::Finished) => MaybePending::Ready(self.act(&chain, head)),
             // `next_step` still points at the authentication, so `finish` resumes there.
-            Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(entry, head))),
+            Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(chain, head))),
             Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
             Err(refusal) => MaybePending::Ready(Err(refusal)),
         }
@@ -163,7 +164,7 @@ impl<'a> RequestHandler<'a> {
             lookup = self.find(&shared.routing.load(), has_all_routes, head)?;
         }
         match lookup {
-            Lookup::Found(entry) => self.finish(entry, head).await,
+            Lookup::Found(chain) => self.finish(chain, head).await,
             Lookup::Redirect(reply) => Ok(Decision::Respond(reply)),
             Lookup::Unknown => {
                 let text = "the routes are not known: the load balancer cannot read the catalog";
@@ -176,10 +177,10 @@ impl<'a> RequestHandler<'a> {
 
     /// Runs the route's remaining steps, including asynchronous authentication, and then its
     /// action.
-    async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
+    async fn finish(mut self, chain: Chain, head: &mut Parts) -> Result<Decision, Refusal> {
         loop {
-            let authentication = match self.run_steps(&entry, head)? {
-                Stop::Finished => return self.act(&entry, head),
+            let authentication = match self.run_steps(&chain, head)? {
+                Stop::Finished => return self.act(&chain, head),
                 Stop::Redirect(reply) => return Ok(Decision::Respond(reply)),
                 Stop::Authenticate(authentication) => authentication,
             };
@@ -240,8 +241,9 @@ impl<'a> RequestHandler<'a> {
             }
             Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
         };
+        let chain = Chain::new(&routing.table, &self.session.port.listener.name, entry);
         if let Some(exchange) = &self.exchange {
-            exchange.set_route(entry);
+            exchange.set_chain(&chain);
         }
         tracing::debug!(
             request = self.dispatch.request_number(),
@@ -255,7 +257,7 @@ impl<'a> RequestHandler<'a> {
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
             // A client can present a certificate only over TLS, so a redirect to HTTPS comes first.
-            let redirect = self.route_redirect_to_https(&entry.route, head)?;
+            let redirect = self.redirect_to_https(&chain, head)?;
             return redirect.map(Lookup::Redirect).ok_or(refusal);
         }
 
@@ -270,16 +272,13 @@ impl<'a> RequestHandler<'a> {
         if is_route_from_tags {
             self.add_real_ip_and_port(head);
         }
-        Ok(Lookup::Found(entry.clone()))
+        Ok(Lookup::Found(chain))
     }
 
-    /// Returns the route's own redirect to HTTPS, if the request is not secure and one applies.
-    fn route_redirect_to_https(
-        &self,
-        route: &Route,
-        head: &Parts,
-    ) -> Result<Option<Reply>, Refusal> {
-        for redirect in route.redirects_to_https(self.client_ip) {
+    /// Returns the chain's redirect to HTTPS, if the request is not secure and one applies.
+    fn redirect_to_https(&self, chain: &Chain, head: &Parts) -> Result<Option<Reply>, Refusal> {
+        let routes = chain.entries().map(|entry| &entry.route);
+        for redirect in routes.flat_map(|route| route.redirects_to_https(self.client_ip)) {
             if !self.is_secure(head)
                 && let Some(reply) = self.redirect(redirect, head)?
             {
@@ -310,30 +309,31 @@ impl<'a> RequestHandler<'a> {
     /// Sets `X-Real-IP` and `X-Forwarded-Port`. Services that declare routes in their tags expect
     /// these headers, because Fabio and Traefik send them.
     fn add_real_ip_and_port(&self, head: &mut Parts) {
-        if let Some(address) = self.session.address_header(self.client_ip) {
+        // Only a trusted proxy can have sent `X-Real-IP`. If that proxy names its client in
+        // `X-Forwarded-For`, it may have passed on a forged `X-Real-IP`, so the former wins.
+        let keeps_real_ip =
+            head.headers.contains_key(X_REAL_IP) && !forwarded::lists_several_hops(head);
+        if !keeps_real_ip && let Some(address) = self.session.address_header(self.client_ip) {
             headers::set(&mut head.headers, X_REAL_IP, address);
-            let is_secure = self.is_secure(head);
-            headers::add_port(&mut head.headers, is_secure);
+        }
+        if !head.headers.contains_key(X_FORWARDED_PORT) {
+            let port = self.with_request(head, |request| request.port());
+            headers::set(&mut head.headers, X_FORWARDED_PORT, port_header(port));
         }
     }
 
-    /// Runs the route's steps from `next_step` on, and advances `next_step` past each one. Stops
+    /// Runs the chain's steps from `next_step` on, and advances `next_step` past each one. Stops
     /// before an authentication, because that is asynchronous. `finish` runs that step and advances
     /// past it.
-    fn run_steps<'e>(
-        &mut self,
-        entry: &'e Arc<Entry>,
-        head: &mut Parts,
-    ) -> Result<Stop<'e>, Refusal> {
-        let plan = Plan::of(entry)?;
-        self.dispatch.count_in(&plan.tally);
-        for step in plan.steps.iter().skip(self.next_step) {
+    fn run_steps<'e>(&mut self, chain: &'e Chain, head: &mut Parts) -> Result<Stop<'e>, Refusal> {
+        self.dispatch.count_in(&Plan::of(&chain.route)?.tally);
+        while let Some(step) = chain.step(self.next_step)? {
             tracing::debug!(
                 request = self.dispatch.request_number(),
-                middleware = entry.route.steps.get(self.next_step).map(display),
+                middleware = step.owner.steps.get(step.position).map(display),
                 "running a middleware"
             );
-            match step {
+            match step.planned {
                 PlannedStep::Redirect(redirect) => {
                     if let Some(reply) = self.redirect(redirect, head)? {
                         return Ok(Stop::Redirect(reply));
@@ -347,10 +347,10 @@ impl<'a> RequestHandler<'a> {
                 PlannedStep::ResponseHeaders(_) => {
                     let step_index = self.next_step;
                     let is_secure = self.is_secure(head);
-                    self.exchange(entry)
+                    self.exchange(chain)
                         .apply_response_steps_from(step_index, is_secure);
                 }
-                PlannedStep::Addresses(list) if self.is_refused_by(list, &entry.route, head) => {
+                PlannedStep::Addresses(list) if self.is_refused_by(list, step.owner, head) => {
                     return Err(forbidden());
                 }
                 PlannedStep::Addresses(_) => {}
@@ -363,7 +363,7 @@ impl<'a> RequestHandler<'a> {
                 }
                 PlannedStep::InFlight(limit) => {
                     let permit = limit.enter(self.client_ip, &head.headers)?;
-                    self.exchange(entry).hold(permit);
+                    self.exchange(chain).hold(permit);
                 }
                 PlannedStep::BodyLimit { bytes_max } => self.limit_body(*bytes_max, head)?,
                 PlannedStep::Authentication(authentication) => {
@@ -394,10 +394,11 @@ impl<'a> RequestHandler<'a> {
 
     /// Carries out the route's action, such as forwarding or redirecting, after all of its steps
     /// have let the request pass.
-    fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
+    fn act(&mut self, chain: &Chain, head: &mut Parts) -> Result<Decision, Refusal> {
+        let entry = &chain.route;
         let plan = Plan::of(entry)?;
         let choice = match &entry.route.action {
-            Action::Forward(forward) => self.choose_split(entry, forward, plan, head),
+            Action::Forward(forward) => self.choose_split(chain, forward, plan, head),
             Action::ForwardByHost(_) => BackendChoice::default(),
             Action::Redirect(redirect) => {
                 let reply = self.redirect(redirect, head)?.ok_or_else(not_found)?;
@@ -412,44 +413,36 @@ impl<'a> RequestHandler<'a> {
             }
             Action::Closed(_) => return Err(closed()),
         };
-        self.forward(entry, plan, choice, head)
+        self.forward(chain, plan, choice, head)
     }
 
     /// Prepares the request for the chosen backend, and returns the decision to forward it there.
     fn forward(
         &self,
-        entry: &Arc<Entry>,
+        chain: &Chain,
         plan: &Plan,
         choice: BackendChoice,
         head: &mut Parts,
     ) -> Result<Decision, Refusal> {
         let BackendChoice { split_index, pin } = choice;
         let split = plan.splits.get(split_index).ok_or_else(closed)?;
+        let mut fallback = None;
         if plan.splits.len() > 1 {
             self.dispatch.count_in(&split.tally);
+            fallback = Some(self.other_splits(chain, split_index, head));
         }
-        for split_rewrite in &split.rewrites {
-            rewrite(split_rewrite, head)?;
-        }
+        split.edit_request(head)?;
         if let Some(exchange) = &self.exchange {
             exchange.set_split(split_index);
-        }
-        if split.slot.key().is_mesh
-            && let Some(mesh_refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
-            && let Some(text) = mesh_refusal()
-        {
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
-        }
-        if let Some(host) = &split.host {
-            headers::set(&mut head.headers, HOST, host.clone());
         }
         self.dispatch.filter_trailers(|| {
             let routing = &self.session.port.shared.routing;
             let recorder = routing.load().config.recorder.clone();
-            trailers::filter(entry.clone(), recorder)
+            trailers::filter(chain.clone(), recorder)
         });
 
-        let mut forward = Forward::to(split.slot.backend()?);
+        let mut forward = split.forward(&self.session.port.shared)?;
+        forward.fallback = fallback;
         // `hash_key` is set with the balancing policy `Hash`. Other policies ignore the key.
         forward.key = self.hash_key.unwrap_or(0);
         forward.pin = pin;
@@ -457,10 +450,22 @@ impl<'a> RequestHandler<'a> {
         Ok(Decision::Forward(forward))
     }
 
+    /// Saves what a retry needs if the backend at `split_index` has no instance left to try.
+    fn other_splits(&self, chain: &Chain, split_index: usize, head: &Parts) -> Box<dyn Fallback> {
+        Box::new(OtherSplits {
+            shared: self.session.port.shared.clone(),
+            route: chain.route.clone(),
+            tried: vec![split_index],
+            head: Some(head.clone()),
+            exchange: self.exchange.clone(),
+            hash_key: self.hash_key,
+        })
+    }
+
     /// Chooses one of the backends among which the route splits its traffic.
     fn choose_split(
         &mut self,
-        entry: &Arc<Entry>,
+        chain: &Chain,
         forward: &model::Forward,
         plan: &Plan,
         head: &Parts,
@@ -477,7 +482,7 @@ impl<'a> RequestHandler<'a> {
             split::choose(forward, &plan.splits, hash_or_random, preferred)
         };
         if plan.sticky.is_some() {
-            self.exchange(entry).stick(split_index, cookie);
+            self.exchange(chain).stick(cookie);
         }
         BackendChoice {
             split_index,
@@ -534,10 +539,10 @@ impl<'a> RequestHandler<'a> {
     }
 
     /// Returns the state that is kept until the request ends, and creates it on first use.
-    fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
+    fn exchange(&mut self, chain: &Chain) -> &OpenExchange {
         self.exchange.get_or_insert_with(|| {
             let exchange = Rc::new(OpenExchange::default());
-            exchange.set_route(entry);
+            exchange.set_chain(chain);
             self.dispatch.watch(exchange.clone());
             exchange
         })
@@ -551,21 +556,6 @@ impl Headers for RequestHeaders<'_> {
             .iter()
             .any(|value| test(value.as_bytes()))
     }
-}
-
-fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
-    let rewritten = rewrite.apply(head.uri.path());
-    let rewritten =
-        rewritten.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-    let Some(Rewritten { path, header }) = rewritten else {
-        return Ok(());
-    };
-    if let Some((name, value)) = header
-        && let Ok(value) = HeaderValue::try_from(value.into_bytes())
-    {
-        headers::set(&mut head.headers, HeaderName::from_static(name), value);
-    }
-    set_path(head, path)
 }
 
 fn not_found() -> Refusal {

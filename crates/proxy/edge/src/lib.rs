@@ -9,9 +9,11 @@
 
 mod accept;
 mod backends;
+mod chain;
 mod config;
 mod edge;
 mod exchange;
+mod fallback;
 mod forwarded;
 mod handler;
 mod middlewares;

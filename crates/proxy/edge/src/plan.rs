@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use hyper::header::HeaderValue;
+use hyper::header::{HOST, HeaderValue};
+use hyper::http::request::Parts;
 use smallvec::SmallVec;
-use tribune_balancer::proxy::router::now;
+use tribune_balancer::proxy::router::{Forward, now};
 use tribune_balancer::proxy::{Refusal, Tally};
 use tribune_routes::model::{Action, HostHeader, Rewrite, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
-use crate::middlewares::PlannedStep;
 use crate::middlewares::basic_auth::UserFiles;
 use crate::middlewares::counters::Counters;
+use crate::middlewares::{PlannedStep, headers, rewrite};
+use crate::shared::Shared;
 use crate::sticky::Sticky;
 
 pub(crate) struct Plan {
@@ -102,6 +104,31 @@ impl PlannedSplit {
             planned_at: now(),
             tally: Arc::default(),
         }
+    }
+
+    /// Gives a request the path and the host that this backend expects.
+    pub fn edit_request(&self, head: &mut Parts) -> Result<(), Refusal> {
+        for split_rewrite in &self.rewrites {
+            rewrite(split_rewrite, head)?;
+        }
+        if let Some(host) = &self.host {
+            headers::set(&mut head.headers, HOST, host.clone());
+        }
+        Ok(())
+    }
+
+    /// Returns the decision to forward to this backend, with default options.
+    ///
+    /// # Errors
+    /// Fails if the backend could not be set up, or is in a mesh that the balancer cannot call.
+    pub fn forward(&self, shared: &Shared) -> Result<Forward, Refusal> {
+        if self.slot.key().is_mesh
+            && let Some(mesh_refusal) = &shared.routing.load().config.mesh_refusal
+            && let Some(text) = mesh_refusal()
+        {
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+        Ok(Forward::to(self.slot.backend()?))
     }
 }
 

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
+use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::proxy::router::{
     Addresses, ClientAddress, ConnectionHandler, Dispatch, Exchange, Forward, Handler, MaybePending,
 };
@@ -18,8 +18,10 @@ use tribune_request_log::{Client, Record};
 use tribune_routes::model::Action;
 use tribune_routes::table::Entry;
 
+use crate::chain::Chain;
 use crate::config::Config;
 use crate::exchange::OpenExchange;
+use crate::fallback::OtherSplits;
 use crate::handler::RequestHandler;
 use crate::middlewares::{PlannedStep, forbidden};
 use crate::plan::{Plan, closed};
@@ -86,6 +88,11 @@ impl HttpSession {
 }
 
 impl Handler for HttpSession {
+    fn shows_error_details(&self) -> bool {
+        let routing = self.port.shared.routing.load();
+        routing.config.settings.shows_error_details
+    }
+
     /// Called first for each request. Saves the `X-Forwarded-For` values that the client has sent,
     /// before the proxy rewrites that header.
     fn inspect(&self, head: &mut Parts) {
@@ -124,8 +131,9 @@ pub(crate) fn choose_for_connection(
     addresses: Addresses,
 ) -> Result<Forward, Refusal> {
     let client_ip = addresses.client.ip();
-    let recorder = port.shared.routing.load().config.recorder.clone();
-    let exchange = match recorder {
+    let routing = port.shared.routing.load();
+    let chain = Chain::new(&routing.table, &port.listener.name, entry);
+    let exchange = match routing.config.recorder.clone() {
         Some(recorder) => {
             let client = Client {
                 address: client_ip,
@@ -137,11 +145,12 @@ pub(crate) fn choose_for_connection(
         }
         None => Rc::<OpenExchange>::default(),
     };
-    exchange.set_route(entry);
+    exchange.set_chain(&chain);
     let route = &entry.route.origin;
     tracing::debug!(client = %client_ip, %route, "found the route of a connection");
     let plan = Plan::of(entry)?;
-    let chosen = choose_tcp_backend(entry, plan, client_ip, &exchange);
+    let chosen = run_tcp_steps(&chain, client_ip, &exchange)
+        .and_then(|()| choose_tcp_backend(port, entry, plan, &exchange));
     let mut forward = chosen.inspect_err(|refusal| {
         let reason = refusal.text();
         tracing::debug!(client = %client_ip, reason, "the route refused the connection");
@@ -155,27 +164,34 @@ pub(crate) fn choose_for_connection(
     Ok(forward)
 }
 
-/// Runs the steps of a TCP route, and picks one of its weighted destinations (splits) at random.
-fn choose_tcp_backend(
-    entry: &Entry,
-    plan: &Plan,
-    client: IpAddr,
-    exchange: &OpenExchange,
-) -> Result<Forward, Refusal> {
-    for step in &plan.steps {
-        match step {
-            PlannedStep::Addresses(list) if list.refuses_client(client) => {
-                return Err(forbidden());
+/// Takes a TCP connection through the steps of its listener and its route.
+fn run_tcp_steps(chain: &Chain, client: IpAddr, exchange: &OpenExchange) -> Result<(), Refusal> {
+    for entry in chain.entries() {
+        for (step, planned) in entry.route.steps.iter().zip(&Plan::of(entry)?.steps) {
+            match planned {
+                _ if step.blocks_tcp() => {
+                    let text = format!("a TCP route cannot do what its listener requires: {step}");
+                    return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+                }
+                _ if step.refuses_client(client) => return Err(forbidden()),
+                PlannedStep::InFlight(limit) => {
+                    exchange.hold(limit.enter(client, &HeaderMap::new())?);
+                }
+                // The client has passed an address list, or the step only edits HTTP messages.
+                _ => {}
             }
-            PlannedStep::Addresses(_) => {}
-            PlannedStep::InFlight(limit) => exchange.hold(limit.enter(client, &HeaderMap::new())?),
-            // Address lists and limits on concurrency are the only middleware that works for a TCP
-            // connection. All other kinds need an HTTP request. Refuse the connection rather than
-            // skip middleware that may be there to protect the route.
-            _ => return Err(closed()),
         }
     }
+    Ok(())
+}
 
+/// Picks one of a TCP route's weighted destinations (splits) at random.
+fn choose_tcp_backend(
+    port: &Port,
+    entry: &Arc<Entry>,
+    plan: &Plan,
+    exchange: &Rc<OpenExchange>,
+) -> Result<Forward, Refusal> {
     let Action::Forward(forward) = &entry.route.action else {
         return Err(closed());
     };
@@ -185,5 +201,15 @@ fn choose_tcp_backend(
     let chosen = plan.splits.get(position).ok_or_else(closed)?;
     let mut to_backend = Forward::to(chosen.slot.backend()?);
     to_backend.tally = Some(chosen.tally.clone());
+    if plan.splits.len() > 1 {
+        to_backend.fallback = Some(Box::new(OtherSplits {
+            shared: port.shared.clone(),
+            route: entry.clone(),
+            tried: vec![position],
+            head: None,
+            exchange: Some(exchange.clone()),
+            hash_key: None,
+        }));
+    }
     Ok(to_backend)
 }

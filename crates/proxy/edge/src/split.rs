@@ -27,6 +27,10 @@ enum Counting {
 }
 
 impl Counting {
+    fn count_all(self, splits: &[PlannedSplit], now: Duration) -> SmallVec<[usize; 8]> {
+        splits.iter().map(|split| self.count(split, now)).collect()
+    }
+
     fn count(self, split: &PlannedSplit, now: Duration) -> usize {
         // `selection` holds the backend's current instances. It is `None` if the backend's
         // connection settings, such as TLS, could not be set up.
@@ -59,10 +63,7 @@ pub(crate) fn choose(
     // The request will then probably fail, but at least it does not go to a backend whose
     // configured share is zero.
     for counting in [Counting::Working, Counting::Possible, Counting::SharesOnly] {
-        let counts: SmallVec<[usize; 8]> = splits
-            .iter()
-            .map(|split| counting.count(split, now))
-            .collect();
+        let counts = counting.count_all(splits, now);
         let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
         if !forward.weights(count_at).any(|weight| weight > 0) {
             continue;
@@ -78,6 +79,28 @@ pub(crate) fn choose(
     }
     // No split has any weight, so fall back to the first one.
     0
+}
+
+/// Chooses a backend for a retry, among those whose indexes are not in `tried`. Returns `None` if
+/// none of them has both an instance and a share of the traffic.
+pub(crate) fn choose_untried(
+    forward: &Forward,
+    splits: &[PlannedSplit],
+    random: u64,
+    tried: &[usize],
+) -> Option<usize> {
+    let now = now();
+    for counting in [Counting::Working, Counting::Possible] {
+        let mut counts = counting.count_all(splits, now);
+        for position in tried {
+            *counts.get_mut(*position)? = 0;
+        }
+        let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
+        if forward.weights(count_at).any(|weight| weight > 0) {
+            return Some(forward.pick(random, count_at));
+        }
+    }
+    None
 }
 
 /// Counts the working instances of one of a route's backends, from which the backend's share of the

@@ -7,30 +7,29 @@ use std::sync::Arc;
 
 use hyper::HeaderMap;
 use tribune_request_log::Recorder;
-use tribune_routes::table::Entry;
 
+use crate::chain::Chain;
 use crate::middlewares::headers::{are_alike, remove_if};
 use crate::middlewares::{Authentication, PlannedStep};
 use crate::plan::Plan;
 
-/// Returns a function that filters the trailers of a request on the route `entry`. It removes each
+/// Returns a function that filters the trailers of a request that passes `chain`. It removes each
 /// trailer that has the name of a header that this proxy sets or removes, so that clients cannot
 /// forge those headers. This includes the headers that `recorder` sets for logging and tracing.
-pub(crate) fn filter(
-    entry: Arc<Entry>,
-    recorder: Option<Arc<Recorder>>,
-) -> Box<dyn Fn(&mut HeaderMap)> {
+pub(crate) fn filter(chain: Chain, recorder: Option<Arc<Recorder>>) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
-        let Ok(plan) = Plan::of(&entry) else {
-            // Without the route's `Plan`, we cannot tell which headers the route sets. Any trailer
-            // might forge one of them, so remove all trailers.
-            trailers.clear();
-            return;
-        };
-        remove_if(trailers, |name| {
-            is_reserved(name, recorder.as_deref())
-                || plan.steps.iter().any(|step| controls_header(step, name))
-        });
+        remove_if(trailers, |name| is_reserved(name, recorder.as_deref()));
+        for entry in chain.entries() {
+            let Ok(plan) = Plan::of(entry) else {
+                // Without the `Plan`, we cannot tell which headers its steps set. Any trailer might
+                // forge one of them, so remove all trailers.
+                trailers.clear();
+                return;
+            };
+            remove_if(trailers, |name| {
+                plan.steps.iter().any(|step| controls_header(step, name))
+            });
+        }
     })
 }
 

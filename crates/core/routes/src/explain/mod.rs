@@ -96,6 +96,8 @@ struct Walk<'a> {
     knows_client: bool,
     /// Returns true for the address of one of the balancer's trusted proxies.
     is_trusted: &'a dyn Fn(IpAddr) -> bool,
+    /// The route that holds the middlewares of the request's listener, if it has any.
+    listener_middlewares: Option<&'a Route>,
     /// The request's path after the rewrites that have been applied so far.
     path: String,
     steps: Vec<StepRow>,
@@ -125,6 +127,9 @@ pub fn explain(
         request,
         knows_client: question.client.is_some(),
         is_trusted,
+        listener_middlewares: table
+            .listener_middlewares(&listener.name)
+            .map(|entry| &entry.route),
         path: request.path.to_owned(),
         steps: Vec::new(),
     };
@@ -212,8 +217,8 @@ impl Walk<'_> {
         self.through_http_routes(table)
     }
 
-    /// Simulates the steps of `route` and then its action, and adds each to the explanation of what
-    /// would happen to the request.
+    /// Simulates the steps of the listener and of `route`, and then the route's action. Each is
+    /// added to the explanation of what would happen to the request.
     fn through_route(&mut self, route: &Route) -> End {
         if route.tls.needs_client_certificate && !route.is_closed() {
             self.note(
@@ -221,9 +226,18 @@ impl Walk<'_> {
                 "a client without a valid one gets 403",
             );
         }
-        for step in &route.steps {
-            if let Some(end) = self.apply_step(route, step) {
-                return end;
+        let is_tcp = route.transport.is_tcp();
+        for owner in self.listener_middlewares.into_iter().chain([route]) {
+            for step in &owner.steps {
+                if is_tcp && step.blocks_tcp() {
+                    self.note(step, "this needs HTTP, so the connection is refused");
+                    let summary = "a middleware of the listener refuses TCP connections";
+                    return End::without_status(Outcome::Refused, summary);
+                }
+                let applies = !is_tcp || step.fits_tcp();
+                if applies && let Some(end) = self.apply_step(owner, step) {
+                    return end;
+                }
             }
         }
         self.apply_action(route)
@@ -273,7 +287,9 @@ impl Walk<'_> {
         // A request without TLS is still secure if it reached a trusted proxy over HTTPS. A
         // redirect to HTTPS would then not help.
         if !self.request.is_secure() {
-            for redirect in route.redirects_to_https(self.request.client) {
+            let client = self.request.client;
+            let owners = self.listener_middlewares.into_iter().chain([route]);
+            for redirect in owners.flat_map(|owner| owner.redirects_to_https(client)) {
                 if let Some(end) = self.redirect(redirect) {
                     return end;
                 }

@@ -26,6 +26,11 @@ pub enum Condition {
         name: String,
         value: ValueMatch,
     },
+    /// Like `Header`, for a header that Traefik adds before it looks for a route.
+    AddedHeader {
+        header: AddedHeader,
+        value: ValueMatch,
+    },
     /// Matches the value of a query parameter.
     Query {
         name: String,
@@ -38,6 +43,14 @@ pub enum Condition {
     /// Matches if any part matches. An empty list matches no request.
     Any(Vec<Condition>),
     Not(Box<Condition>),
+}
+
+/// A header that describes the client. The balancer derives its value from the request, unless a
+/// trusted proxy has sent it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AddedHeader {
+    RealIp,
+    ForwardedPort,
 }
 
 /// A test of the request's path. The constructors of `Condition` store each path in its canonical
@@ -62,6 +75,7 @@ pub enum ValueMatch {
 
 impl Condition {
     pub const ALWAYS: Condition = Condition::All(Vec::new());
+    pub const NEVER: Condition = Condition::Any(Vec::new());
 
     pub fn host(pattern: &str) -> Condition {
         Condition::Host(pattern.to_ascii_lowercase())
@@ -135,6 +149,7 @@ impl Condition {
             Condition::Header { name, value } => {
                 request.headers.any(name, &|sent| value.matches(sent))
             }
+            Condition::AddedHeader { header, value } => header.matches(value, request),
             Condition::Query { name, value } => request.query.split('&').any(|pair| {
                 let (key, sent) = pair.split_once('=').unwrap_or((pair, ""));
                 *decoded(key) == *name.as_bytes() && value.matches(&decoded(sent))
@@ -183,6 +198,32 @@ impl Condition {
             Condition::All(_) | Condition::Any(_) => format!("({self})"),
             _ => self.to_string(),
         }
+    }
+}
+
+impl AddedHeader {
+    pub const ALL: [AddedHeader; 2] = [AddedHeader::RealIp, AddedHeader::ForwardedPort];
+
+    /// Returns the header's name, in lower case.
+    pub fn name(self) -> &'static str {
+        match self {
+            AddedHeader::RealIp => "x-real-ip",
+            AddedHeader::ForwardedPort => "x-forwarded-port",
+        }
+    }
+
+    fn matches(self, value: &ValueMatch, request: &Request<'_>) -> bool {
+        let is_sent = request.headers.any(self.name(), &|_| true);
+        if is_sent {
+            return request
+                .headers
+                .any(self.name(), &|sent| value.matches(sent));
+        }
+        let derived = match self {
+            AddedHeader::RealIp => request.client.to_canonical().to_string(),
+            AddedHeader::ForwardedPort => request.port().to_string(),
+        };
+        value.matches(derived.as_bytes())
     }
 }
 
@@ -236,6 +277,9 @@ impl fmt::Display for Condition {
             Condition::Path(PathMatch::Regex(pattern)) => write!(out, "path matches {pattern}"),
             Condition::Method(method) => write!(out, "method is {method}"),
             Condition::Header { name, value } => write!(out, "header {}", value.describe(name)),
+            Condition::AddedHeader { header, value } => {
+                write!(out, "header {}", value.describe(header.name()))
+            }
             Condition::Query { name, value } => write!(out, "parameter {}", value.describe(name)),
             Condition::Client(networks) => write!(out, "client is in {}", joined(networks, ", ")),
             Condition::All(parts) if parts.is_empty() => out.write_str("always"),

@@ -17,7 +17,7 @@ pub use self::action::{
     Action, BackendKey, Forward, HostHeader, InstanceProtocol, ProxyProtocol, SameSite, Share,
     Split, StickyCookie, Subset,
 };
-pub use self::condition::{Condition, PathMatch, ValueMatch};
+pub use self::condition::{AddedHeader, Condition, PathMatch, ValueMatch};
 pub use self::declarations::{Declarations, DeclaredRoute, Middleware, Part, Reference, Target};
 pub use self::pattern::{Pattern, PatternError};
 pub use self::redirect::{Redirect, RedirectStatus, RedirectTarget, Redirection};

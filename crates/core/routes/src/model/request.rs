@@ -49,6 +49,17 @@ impl Request<'_> {
                 .headers
                 .any("x-forwarded-proto", &is_first_scheme_secure)
     }
+
+    /// Returns the port that the client has asked for: the one in its host, or else the default
+    /// port of its scheme.
+    pub fn port(&self) -> u16 {
+        let in_host = self.host.rsplit_once(':');
+        match in_host.and_then(|(_, port)| port.parse().ok()) {
+            Some(port) => port,
+            None if self.is_secure() => 443,
+            None => 80,
+        }
+    }
 }
 
 impl Headers for NoHeaders {

@@ -36,6 +36,8 @@ pub enum Origin {
     Traefik { service: String, router: String },
     /// The catch-all route that the balancer's setting `service` defines.
     Fallback,
+    /// The `middlewares` of a listener. Such a route matches nothing, and only holds their steps.
+    Listener { name: String },
 }
 
 /// Orders routes. Among the routes that match a request, the one with the smallest value wins.
@@ -174,6 +176,7 @@ impl Origin {
             Origin::Fabio { prefix, .. } => prefix.clone(),
             Origin::Traefik { router, .. } => router.clone(),
             Origin::Fallback => "service".to_owned(),
+            Origin::Listener { name } => format!("listener {name}"),
         }
     }
 
@@ -181,7 +184,7 @@ impl Origin {
     pub fn service(&self) -> Option<&str> {
         match self {
             Origin::Fabio { service, .. } | Origin::Traefik { service, .. } => Some(service),
-            Origin::Settings { .. } | Origin::Fallback => None,
+            Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => None,
         }
     }
 }
@@ -247,6 +250,7 @@ impl fmt::Display for Origin {
             Origin::Fabio { service, prefix } => write!(out, "tag {prefix:?} of {service:?}"),
             Origin::Traefik { service, router } => write!(out, "router {router:?} of {service:?}"),
             Origin::Fallback => out.write_str("setting service"),
+            Origin::Listener { name } => write!(out, "middlewares of the listener {name:?}"),
         }
     }
 }

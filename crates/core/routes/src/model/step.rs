@@ -206,6 +206,12 @@ impl Step {
         )
     }
 
+    /// True if this step protects, but needs an HTTP request to do so, as a login does. A TCP
+    /// connection that would have to pass it is refused, rather than let through unchecked.
+    pub fn blocks_tcp(&self) -> bool {
+        self.protects() && !self.fits_tcp()
+    }
+
     /// Returns the backend that the step calls, which only forward authentication does.
     pub fn backend(&self) -> Option<&BackendKey> {
         match self {

@@ -5,10 +5,12 @@
 use std::net::SocketAddr;
 
 use serde_json::Value;
+use tribune_sorted::SortedMap;
 
-use super::block::{Block, Setting, SettingsError};
+use super::block::{Block, Setting, SettingsError, WHOLE_BLOCK};
 use super::certificates::{NEEDS_CERTIFICATE, TlsSettings};
-use crate::model::Transport;
+use super::steps;
+use crate::model::{Action, Condition, Origin, Priority, Route, Step, TlsNeeds, Transport};
 
 /// An address on which the load balancer accepts connections. Two flags give its kind:
 ///
@@ -125,6 +127,8 @@ fn read_block(mut block: Block<'_>, tls: &TlsSettings) -> Result<Listener, Setti
     }
     let name = block.required("name")?;
     let address = block.required("listen")?;
+    // `read_middlewares` reads this key later, because a middleware may need the listeners' ports.
+    block.value("middlewares");
     block.finish()?;
     Ok(Listener {
         name,
@@ -132,6 +136,46 @@ fn read_block(mut block: Block<'_>, tls: &TlsSettings) -> Result<Listener, Setti
         is_tcp: protocol == Protocol::Tcp,
         has_tls,
     })
+}
+
+/// Reads the `middlewares` of each block of the setting `listeners`. For each listener that has
+/// any, this returns a route that holds their steps.
+pub(super) fn read_middlewares(
+    top: &mut Block<'_>,
+    named: &SortedMap<String, Vec<Step>>,
+) -> Result<Vec<Route>, SettingsError> {
+    let mut holders = Vec::new();
+    for mut block in top.blocks("listeners")? {
+        let steps = steps::read_references(&mut block, named)?;
+        let is_tcp = block.text("protocol")?.is_some_and(|word| word == "tcp");
+        if is_tcp && let Some(step) = steps.iter().find(|step| !step.fits_tcp()) {
+            let reason = format!("is a TCP listener, which cannot do this: {step}");
+            return Err(block.error(WHOLE_BLOCK, reason));
+        }
+        // The route is chosen first, so a new path could reach what a stricter route protects.
+        if let Some(step) = steps.iter().find(|step| matches!(step, Step::Rewrite(_))) {
+            let reason = format!("cannot rewrite paths, so move this into a route: {step}");
+            return Err(block.error(WHOLE_BLOCK, reason));
+        }
+        if steps.is_empty() {
+            continue;
+        }
+        let name: String = block.required("name")?;
+        holders.push(Route {
+            origin: Origin::Listener { name: name.clone() },
+            priority: Priority::Fallback,
+            listeners: vec![name],
+            transport: Transport::Http,
+            condition: Condition::NEVER,
+            tls: TlsNeeds::default(),
+            steps,
+            action: Action::Respond {
+                status: 404,
+                body: String::new(),
+            },
+        });
+    }
+    Ok(holders)
 }
 
 /// Fails if `listener` has the name or the address of an `earlier` one.

@@ -56,6 +56,7 @@ pub const KEYS: &[&str] = &[
     "redirect_to_https",
     "request_id",
     "routes_from_tags",
+    "show_error_details",
     "tracing",
     "traefik_default_rule",
     "traefik_enable_by_default",
@@ -84,6 +85,9 @@ pub struct Settings {
     pub routes: Vec<Route>,
     /// Named lists of request processing steps, which routes can refer to.
     pub middlewares: SortedMap<String, Vec<Step>>,
+    /// For each listener that has `middlewares`, a route that holds their steps. They run before
+    /// the steps of the route that a request or a connection takes.
+    pub listener_middlewares: Vec<Route>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,
     pub tls: TlsSettings,
@@ -95,6 +99,8 @@ pub struct Settings {
     pub tracing: Option<TracingSettings>,
     /// True if the balancer gives each request an id.
     pub request_id: bool,
+    /// True if the balancer's own 5xx responses say what has failed.
+    pub shows_error_details: bool,
     /// The service name that the balancer uses as its identity when it calls into the mesh.
     pub mesh_service: Option<String>,
 }
@@ -221,10 +227,12 @@ impl Settings {
         }
 
         let routes_from_tags = block.flag("routes_from_tags")?;
+        let middlewares = steps::read_named(block, https_port)?;
         let mut settings = Settings {
             listeners,
             routes: Vec::new(),
-            middlewares: steps::read_named(block, https_port)?,
+            listener_middlewares: listeners::read_middlewares(block, &middlewares)?,
+            middlewares,
             routes_from_tags,
             tags: TagSettings::read(block, routes_from_tags)?,
             tls,
@@ -233,6 +241,7 @@ impl Settings {
             access_log: AccessLogSettings::read(block)?,
             tracing: TracingSettings::read(block)?,
             request_id: block.flag("request_id")?,
+            shows_error_details: block.flag("show_error_details")?,
             mesh_service: block.text("mesh_service")?,
         };
         settings.routes = routes::read(block, &settings, https_port)?;

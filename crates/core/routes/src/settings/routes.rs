@@ -184,13 +184,7 @@ impl RouteReader<'_> {
         path: Option<&str>,
         transport: Transport,
     ) -> Result<Vec<Step>, SettingsError> {
-        let mut steps = Vec::new();
-        for name in block.list::<String>("middlewares")? {
-            let Some(named_steps) = self.settings.middlewares.get(&name) else {
-                return Err(block.error("middlewares", format!("has {name:?}, which is unknown")));
-            };
-            steps.extend_from_slice(named_steps);
-        }
+        let mut steps = steps::read_references(block, &self.settings.middlewares)?;
         steps.extend(steps::read(block, path, self.https_port)?);
         if transport.is_tcp()
             && let Some(step) = steps.iter().find(|step| !step.fits_tcp())

@@ -37,6 +37,22 @@ pub(super) fn read_named(
     Ok(named)
 }
 
+/// Reads the key `middlewares` of a route or a listener, which lists names from `named`. Returns
+/// the steps of those middlewares, in order.
+pub(super) fn read_references(
+    block: &mut Block<'_>,
+    named: &SortedMap<String, Vec<Step>>,
+) -> Result<Vec<Step>, SettingsError> {
+    let mut steps = Vec::new();
+    for name in block.list::<String>("middlewares")? {
+        let Some(named_steps) = named.get(&name) else {
+            return Err(block.error("middlewares", format!("has {name:?}, which is unknown")));
+        };
+        steps.extend_from_slice(named_steps);
+    }
+    Ok(steps)
+}
+
 /// Reads the steps that a configuration block sets up, such as allow lists, limits and rewrites.
 ///
 /// `path` is the value of the route's key `path`, which `strip_prefix` and `replace_prefix` refer

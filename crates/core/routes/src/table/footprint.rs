@@ -90,6 +90,10 @@ fn of_condition(condition: &Condition) -> usize {
             ValueMatch::Exact(text) => of_text(name) + of_text(text),
             ValueMatch::Present | ValueMatch::Regex(_) => of_text(name),
         },
+        Condition::AddedHeader { value, .. } => match value {
+            ValueMatch::Exact(text) => of_text(text),
+            ValueMatch::Present | ValueMatch::Regex(_) => 0,
+        },
         Condition::Client(networks) => size_of_val(networks.as_slice()),
         Condition::All(parts) | Condition::Any(parts) => parts.iter().map(of_condition).sum(),
         Condition::Not(inner) => of_condition(inner),
@@ -148,7 +152,7 @@ fn of_origin(origin: &Origin) -> usize {
             service,
             router: name,
         } => of_text(service) + of_text(name),
-        Origin::Settings { .. } | Origin::Fallback => 0,
+        Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => 0,
     }
 }
 

@@ -303,6 +303,6 @@ fn conflict(route: &Route, other: &Route, effect: Effect) -> Warning {
 pub(super) fn subject(route: &Route) -> &str {
     match &route.origin {
         Origin::Fabio { prefix: name, .. } | Origin::Traefik { router: name, .. } => name,
-        Origin::Settings { .. } | Origin::Fallback => "",
+        Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => "",
     }
 }

@@ -41,7 +41,10 @@ pub use self::service::Registration;
 use self::service::Service;
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
-use crate::model::{BackendKey, Connection, Redirect, Request, Route, Warning, challenge_token};
+use self::yielding::Precedence;
+use crate::model::{
+    BackendKey, Connection, Origin, Redirect, Request, Route, Step, Warning, challenge_token,
+};
 use crate::settings::Settings;
 
 #[derive(Clone)]
@@ -56,6 +59,8 @@ pub struct Table {
     groups: OrdMap<Arc<MatchKey>, Group>,
     http: Index,
     tcp: Index,
+    /// The entries for [`Settings::listener_middlewares`]. They are in neither index.
+    listener_middlewares: Vec<Arc<Entry>>,
     usage: Usage,
     demands: Demands,
     summary: Arc<OnceLock<Summary>>,
@@ -103,6 +108,7 @@ impl Table {
             groups: OrdMap::new(),
             http: Index::default(),
             tcp: Index::default(),
+            listener_middlewares: Vec::new(),
             usage: Usage::default(),
             demands: Demands::default(),
             summary: Arc::default(),
@@ -128,7 +134,38 @@ impl Table {
             stale.insert(name.clone());
         }
         let groups = self.groups.keys().cloned().collect();
+        self.replace_listener_middlewares(&mut changes);
         self.refresh(&stale, groups, changes)
+    }
+
+    /// Returns the entry whose steps run before those of every route on the named listener.
+    pub fn listener_middlewares(&self, listener: &str) -> Option<&Arc<Entry>> {
+        let mut entries = self.listener_middlewares.iter();
+        entries.find(|entry| entry.route.is_on(listener))
+    }
+
+    /// Updates the listeners' entries from the settings. An unchanged one is kept, with its state.
+    fn replace_listener_middlewares(&mut self, changes: &mut Changes) {
+        let mut old = std::mem::take(&mut self.listener_middlewares);
+        let mut routes = self.settings.listener_middlewares.clone();
+        for entry in &old {
+            routes.extend(guard_removed_listener(&entry.route, &self.settings));
+        }
+        for route in routes {
+            let entry = match old.iter().position(|entry| entry.route == route) {
+                Some(position) => old.swap_remove(position),
+                None => {
+                    self.last_id += 1;
+                    let id = RouteId(self.last_id);
+                    let new = Entry::new(id, route, Precedence::default(), &self.settings);
+                    let new = Arc::new(new);
+                    changes.routes_added.push(new.clone());
+                    new
+                }
+            };
+            self.listener_middlewares.push(entry);
+        }
+        changes.routes_removed.extend(old);
     }
 
     /// Takes all instances of a service, whatever their health; none if the service is gone.
@@ -287,8 +324,15 @@ impl Table {
             .listeners
             .iter()
             .filter(|listener| !listener.is_tcp && !listener.has_tls)
-            .filter(|listener| self.settings.https_redirect(&listener.name).is_none())
+            .filter(|listener| !self.redirects_to_https(&listener.name))
             .any(|listener| route.is_on(&listener.name) && listener.carries(route.transport))
+    }
+
+    /// True if the named listener redirects the requests of all its routes to HTTPS.
+    fn redirects_to_https(&self, listener: &str) -> bool {
+        let middlewares = self.listener_middlewares(listener);
+        self.settings.https_redirect(listener).is_some()
+            || middlewares.is_some_and(|entry| entry.route.has_redirect_to_https())
     }
 
     /// True if it has no route, and keeps nothing for earlier ones.
@@ -404,10 +448,14 @@ impl Table {
             self.merge(key, &mut changes);
         }
         for entry in &changes.routes_removed {
-            self.index_of(entry).remove(entry);
+            if let Some(index) = self.index_of(entry) {
+                index.remove(entry);
+            }
         }
         for entry in &changes.routes_added {
-            self.index_of(entry).insert(entry);
+            if let Some(index) = self.index_of(entry) {
+                index.insert(entry);
+            }
         }
         self.usage.count(&mut changes);
         changes
@@ -543,11 +591,12 @@ impl Table {
         self.groups.insert(key, group);
     }
 
-    fn index_of(&mut self, entry: &Entry) -> &mut Index {
-        if entry.route.transport.is_tcp() {
-            &mut self.tcp
-        } else {
-            &mut self.http
+    /// Returns `None` for the middlewares of a listener, which no lookup should find.
+    fn index_of(&mut self, entry: &Entry) -> Option<&mut Index> {
+        match entry.route.origin {
+            Origin::Listener { .. } => None,
+            _ if entry.route.transport.is_tcp() => Some(&mut self.tcp),
+            _ => Some(&mut self.http),
         }
     }
 }
@@ -565,6 +614,20 @@ impl Changes {
                 .cloned(),
         );
     }
+}
+
+/// Returns the middlewares for a protected listener that `settings` no longer has. Its open
+/// connections may still bring requests, so the new middlewares refuse everybody.
+fn guard_removed_listener(middlewares: &Route, settings: &Settings) -> Option<Route> {
+    let mut listeners = settings.listeners.iter();
+    let still_exists = listeners.any(|listener| middlewares.is_on(&listener.name));
+    if still_exists || !middlewares.steps.iter().any(Step::protects) {
+        return None;
+    }
+    Some(Route {
+        steps: vec![Step::Allow(Vec::new())],
+        ..middlewares.clone()
+    })
 }
 
 /// No service has an empty name.

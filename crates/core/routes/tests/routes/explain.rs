@@ -325,3 +325,37 @@ fn only_a_tag_that_almost_has_a_prefix_is_a_typo() {
         assert_eq!(found, expected, "{tag}");
     }
 }
+
+#[test]
+fn the_middlewares_of_a_listener_come_first() {
+    let mut table = table(json!({
+        "listen_https": null,
+        "listeners": [
+            {"name": "https", "listen": ":443", "protocol": "https",
+             "middlewares": ["vpn", "login"]},
+        ],
+        "middlewares": {
+            "vpn": {"allow": ["10.8.0.0/16"]},
+            "login": {"basic_auth": {"users": ["ann:sesame"]}},
+        },
+    }));
+    let tags = [
+        "urlprefix-a.example.org/",
+        "urlprefix-db.example.org/ proto=tcp",
+    ];
+    register(&mut table, "web", &[&tags]);
+    let (inside, outside) = (Some([10, 8, 0, 1]), Some([192, 0, 2, 1]));
+    for (url, client, expected, step_count) in [
+        ("https://a.example.org/", inside, Outcome::Forward, 2),
+        ("https://a.example.org/", outside, Outcome::Refused, 1),
+        ("http://a.example.org/", outside, Outcome::Forward, 0),
+        ("tls://db.example.org", inside, Outcome::Refused, 2),
+    ] {
+        let found = ask(&table, url, client);
+        assert_eq!(
+            (found.outcome, found.steps.len()),
+            (expected, step_count),
+            "{url}"
+        );
+    }
+}

@@ -331,3 +331,28 @@ fn an_entry_that_no_request_reaches_gets_a_warning() {
         "{shown:#?}"
     );
 }
+
+#[test]
+fn a_listener_refuses_a_middleware_that_it_cannot_run() {
+    for (protocol, name, expected) in [
+        ("http", "versioned", "listeners[0] cannot rewrite paths"),
+        (
+            "http",
+            "typo",
+            r#"listeners[0].middlewares has "typo", which is unknown"#,
+        ),
+        (
+            "tcp",
+            "small",
+            "listeners[0] is a TCP listener, which cannot do this",
+        ),
+    ] {
+        let block = json!({
+            "routes_from_tags": true,
+            "listeners": {"name": "a", "listen": ":1", "protocol": protocol, "middlewares": [name]},
+            "middlewares": {"small": {"max_body_bytes": 9}, "versioned": {"add_prefix": "/v1"}},
+        });
+        let error = Settings::split(&block).unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}

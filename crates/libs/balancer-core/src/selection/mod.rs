@@ -488,7 +488,7 @@ impl Selection {
         };
         !request.tried.contains(&target.instance.id)
             && !target.is_ejected(request.now)
-            && target.open() < open_max
+            && !target.is_full(open_max)
     }
 
     /// Works like [`Selection::select`], but overrides the policy for this request.
@@ -505,7 +505,7 @@ impl Selection {
         // As a last resort, an ejected instance gets the request. The limit on open requests still
         // applies, because more requests do not help an overloaded instance.
         let is_last_resort = |target: &&Target| {
-            !request.tried.contains(&target.instance.id) && target.open() < self.settings.open_max
+            !request.tried.contains(&target.instance.id) && !target.is_full(self.settings.open_max)
         };
         self.groups.iter().find_map(|group| match policy {
             Policy::Hash => group.by_key(request.key, is_last_resort),

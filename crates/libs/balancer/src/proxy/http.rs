@@ -23,13 +23,14 @@ use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_util::either::Either;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
 use super::body::{Lease, ResponseBody, Watchers, pass_on as stream_to_client};
 use super::connection::{Client, Clients, Interim, InterimChannel};
 use super::head::prepare::Route;
-use super::instance::retries::Delivery;
+use super::instance::retries::{Attempts, Delivery};
 use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
 use super::progress::Progress;
@@ -235,7 +236,7 @@ impl Worker {
                 (answer, String::new())
             }
             Err(refusal) => {
-                let refusal = report_refusal(refusal, &body, exchange.as_deref());
+                let mut refusal = report_refusal(refusal, &body, exchange.as_deref());
                 progress.end_with_refusal(&refusal);
                 tracing::debug!(
                     request = progress.number,
@@ -243,6 +244,9 @@ impl Worker {
                     "the load balancer refused the request"
                 );
                 let problem = refusal.problem().to_owned();
+                if !client.may_see_error_details() {
+                    refusal.hide_details();
+                }
                 let answer = Answer {
                     ends_connection: has_unread_input,
                     ..Answer::of(refusal)
@@ -287,42 +291,52 @@ impl Worker {
             body: &body,
             progress,
         };
-        let (pools, route) = match requests::prepare(self.current(), &mut parts, context).await? {
-            Prepared::Forward(pools, route) => (pools, route),
-            Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
-        };
+        let (mut pools, mut route) =
+            match requests::prepare(self.current(), &mut parts, context).await? {
+                Prepared::Forward(pools, route) => (pools, route),
+                Prepared::Respond(reply) => return Ok(ResponseSource::Proxy(reply)),
+            };
         if let Some(exchange) = &route.exchange {
             body.report_to(exchange);
         }
         // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
 
-        // The request's body has no known length, but some HTTP/1 servers require `Content-Length`.
-        // Wait briefly for the whole body to arrive, so that its length can be sent.
-        if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
-            let gathered = Box::pin(body.gather()).await;
-            gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-            // Set `Content-Length` even if it is 0. The client sent a request with a body, and
-            // without the header, the backend would see a request that has no body at all.
-            if let Some(length) = body.size_hint().exact() {
-                parts.headers.append(CONTENT_LENGTH, length.into());
-            }
+        if lacks_length(parts.version, &body) {
+            Box::pin(add_length(&mut parts.headers, &body)).await?;
         }
 
         let request_deadline =
             Deadline::new(pools.rules.settings.request_timeout.to_std(), &body).map(Box::new);
-        let mut request = Request::from_parts(parts, body);
-        // `logins` are the connections that this client has authenticated with NTLM or Negotiate.
-        let delivery = Delivery {
-            settings: &pools.rules.settings,
-            upstreams: &pools.upstreams,
-            route: &route,
-            logins: &client.logins,
-            interim,
-            deadline: request_deadline.as_deref(),
-            progress,
+        let mut request = Request::from_parts(parts, body.clone());
+        let mut attempts = Attempts::default();
+        // Each round tries the instances of one backend.
+        let (response, lease) = loop {
+            // `logins` are the connections that this client has authenticated with NTLM or
+            // Negotiate.
+            let delivery = Delivery {
+                settings: &pools.rules.settings,
+                upstreams: &pools.upstreams,
+                route: &route,
+                logins: &client.logins,
+                interim,
+                deadline: request_deadline.as_deref(),
+                progress,
+            };
+            match delivery.run(&mut request, &mut attempts).await {
+                Ok(delivered) => break delivered,
+                Err(refusal) if attempts.may_fall_back => {
+                    let next = requests::fall_back(route, &mut request, context);
+                    (pools, route) = next.ok_or(refusal)?;
+                    // The new backend may use HTTP/1 although the first one used HTTP/2.
+                    if lacks_length(request.version(), &body) && !body.has_begun() {
+                        Box::pin(add_length(request.headers_mut(), &body)).await?;
+                    }
+                }
+                Err(refusal) => return Err(refusal),
+            }
         };
-        let (response, lease) = delivery.run(&mut request).await?;
+        body.stop_buffering();
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let response = self.switch_protocols(response, route, client.clone(), lease)?;
             return Ok(ResponseSource::Instance(response));
@@ -340,6 +354,7 @@ impl Worker {
             service,
             upgrade,
             exchange,
+            is_mesh,
             ..
         }: Route,
         client: Rc<Client>,
@@ -357,8 +372,12 @@ impl Worker {
                 Failure::Broken,
             ));
         };
-        // This guard counts the request as in progress at its instance.
-        let open_request = lease.open;
+        // In the mesh, a tunnel keeps counting against the instance's limit, as it does in Envoy.
+        let open_tunnel = if is_mesh {
+            Either::Left(lease.open)
+        } else {
+            Either::Right(lease.open.into_tunnel())
+        };
         let tunnel = async move {
             let revoked = client.revoked();
             let probe = client.probe.clone();
@@ -370,13 +389,31 @@ impl Worker {
                     () = revoked => {}
                 }
             }
-            // Hold these until the tunnel has closed: `open_request` counts the tunnel in the
+            // Hold these until the tunnel has closed: `open_tunnel` counts the tunnel in the
             // instance's load, and `exchange` observes the tunnel's traffic.
-            drop((open_request, exchange));
+            drop((open_tunnel, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
         Ok(Response::from_parts(head, ResponseBody::default()))
     }
+}
+
+/// True if a body of unknown length is about to be sent over HTTP/1.
+fn lacks_length(version: Version, body: &RequestBody) -> bool {
+    version != Version::HTTP_2 && body.size_hint().exact().is_none()
+}
+
+/// Waits briefly for the whole body to arrive, so that its length can be sent. Some HTTP/1 servers
+/// require `Content-Length`.
+async fn add_length(headers: &mut HeaderMap, body: &RequestBody) -> Result<(), Refusal> {
+    let gathered = body.gather().await;
+    gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    // Set `Content-Length` even if it is 0. The client sent a request with a body, and without the
+    // header, the backend would see a request that has no body at all.
+    if let Some(length) = body.size_hint().exact() {
+        headers.append(CONTENT_LENGTH, length.into());
+    }
+    Ok(())
 }
 
 /// Logs a new request. Its query is left out, because it may contain a secret.

@@ -21,6 +21,8 @@ pub struct Refusal {
     /// True if the service instance cancelled the request, for example at its gRPC deadline. This
     /// is not logged as a problem.
     pub(in crate::proxy) is_cancelled: bool,
+    /// True if `text` names the service, even if the status blames the client.
+    pub(in crate::proxy) names_service: bool,
     /// How the service's instances failed to serve the request. `None` if the error has another
     /// cause, such as denied access.
     pub(in crate::proxy) failure: Option<Failure>,
@@ -52,6 +54,7 @@ impl Refusal {
             status,
             text: text.into(),
             is_cancelled: false,
+            names_service: false,
             failure: None,
             fault: None,
             response: None,
@@ -117,6 +120,16 @@ impl Refusal {
             ""
         } else {
             &self.text
+        }
+    }
+
+    /// Replaces the message with the name of the status, unless it only describes what is wrong
+    /// with the client's own request.
+    pub(in crate::proxy) fn hide_details(&mut self) {
+        if self.status.is_server_error() || self.names_service {
+            let name = self.status.canonical_reason().unwrap_or_default();
+            name.clone_into(&mut self.text);
+            self.response = None;
         }
     }
 

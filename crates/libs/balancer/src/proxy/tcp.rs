@@ -47,45 +47,61 @@ struct ConnectedInstance {
 /// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
     let client_ip = addresses.client.ip().to_canonical();
-    // A handler outside this crate cannot create `Destination::Service`, so the pattern below fails
-    // only if the handler names no destination.
-    let Some(Forward {
-        destination: Destination::Backend(backend),
-        exchange,
-        tally,
-        ..
-    }) = handler.clone().decide(client_ip)
-    else {
+    let Some(mut forward) = handler.clone().decide(client_ip) else {
         return deny(client).await;
     };
+    let exchange = forward.exchange.take();
     let exchange = exchange.as_deref();
     let forwarding = async {
-        // The dialer gets the client's addresses, because it may have to send them to the instance
-        // in a PROXY protocol header.
-        let dialer = backend.dialer(addresses);
-        let connecting = connect(
-            &backend.rules,
-            &backend.service,
-            &dialer,
-            client_ip,
-            exchange,
-        );
-        let connected = connecting.await;
-        let served = count(tally, connected.as_ref().err());
-        let instance = match connected {
-            Ok(connected) => connected,
-            Err(refusal) => return report_refusal(exchange, &refusal),
-        };
-        // `backend` keeps the catalog watch for its service alive. Drop it, so that a long
-        // connection does not keep the watch running after a reload has removed the service.
-        drop(backend);
-        drop(dialer);
-        carry(client, instance, exchange, served).await;
+        match connect_to_backends(forward, addresses, exchange).await {
+            Ok((instance, served)) => carry(client, instance, exchange, served).await,
+            Err(refusal) => report_refusal(exchange, &refusal),
+        }
     };
     tokio::select! {
         biased;
         () = handler.revoked() => {}
         () = forwarding => {}
+    }
+}
+
+/// Connects to an instance of the backend in `forward`, or else to one of its fallbacks, and counts
+/// the outcome. The backends are dropped on return, so that a long connection does not keep their
+/// catalog watches running after a reload has removed them.
+async fn connect_to_backends(
+    mut forward: Forward,
+    addresses: Addresses,
+    exchange: Option<&dyn Exchange>,
+) -> Result<(ConnectedInstance, Option<ServedResponse>), Refusal> {
+    let client_ip = addresses.client.ip().to_canonical();
+    let mut failed_attempts = 0;
+    loop {
+        // Only the handler for a balancer's own settings names a service, and it serves only HTTP.
+        let Destination::Backend(backend) = forward.destination else {
+            return Err(not_followed());
+        };
+        // The dialer gets the client's addresses, because it may have to send them to the instance
+        // in a PROXY protocol header.
+        let dialer = backend.dialer(addresses);
+        let (rules, service) = (&backend.rules, &backend.service);
+        let connected = connect(
+            rules,
+            service,
+            &dialer,
+            client_ip,
+            exchange,
+            &mut failed_attempts,
+        )
+        .await;
+        if connected.is_err()
+            && failed_attempts <= rules.settings.retries
+            && let Some(alternative) = forward.fallback.and_then(|fallback| fallback.next())
+        {
+            forward = alternative.forward;
+            continue;
+        }
+        let served = count(forward.tally, connected.as_ref().err());
+        return Ok((connected?, served));
     }
 }
 
@@ -96,7 +112,7 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
         return deny(client).await;
     };
     let dialer = rules.dialer();
-    let connected = connect(&rules, &service, &dialer, client_ip, None).await;
+    let connected = connect(&rules, &service, &dialer, client_ip, None, &mut 0).await;
     let served = count(service.tally.clone(), connected.as_ref().err());
     let Ok(instance) = connected else {
         return;
@@ -188,19 +204,22 @@ fn report_refusal(exchange: Option<&dyn Exchange>, refusal: &Refusal) {
 }
 
 /// Connects to an instance for a client. If one cannot be reached, others are tried.
+/// `failed_attempts` counts the failures for this client, including those at other backends.
 async fn connect(
     rules: &Rules,
     service: &Service,
     dialer: &Dialer,
     client: IpAddr,
     exchange: Option<&dyn Exchange>,
+    failed_attempts: &mut u32,
 ) -> Result<ConnectedInstance, Refusal> {
     let settings = &rules.settings;
     // A TCP connection has no headers, so the client's address is hashed.
     let key = settings.hash_on.hash(client, |_header| None);
-    let mut tried = Vec::new();
     let mut refusal = None;
-    for attempt in 0..=settings.retries {
+    let mut tried = Vec::new();
+    while *failed_attempts <= settings.retries {
+        let attempt = *failed_attempts;
         let selection = service.selection().await;
         let random = services::random();
         let now = services::now();
@@ -248,6 +267,7 @@ async fn connect(
                     target.set_reason(&reason);
                     target.learn(RequestResult::Unreachable, services::now());
                 }
+                *failed_attempts += 1;
                 tried.push(target.instance.id.clone());
                 let address = &target.instance.address;
                 let fault =
@@ -259,14 +279,16 @@ async fn connect(
     }
     let service = &*service.name;
     tracing::debug!(%client, service, "no instance accepts a connection");
-    // The loop runs at least once, and sets `refusal` unless it returns. So the fallback is never
+    // The loop runs at least once, and sets `refusal` unless it returns. So the default is never
     // used.
-    Err(refusal.unwrap_or_else(|| {
-        unavailable(
-            "the service is not followed".to_owned(),
-            Failure::NoInstance,
-        )
-    }))
+    Err(refusal.unwrap_or_else(not_followed))
+}
+
+fn not_followed() -> Refusal {
+    unavailable(
+        "the service is not followed".to_owned(),
+        Failure::NoInstance,
+    )
 }
 
 fn unavailable(text: String, failure: Failure) -> Refusal {

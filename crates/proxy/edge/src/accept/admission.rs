@@ -389,7 +389,7 @@ impl NewConnection<'_> {
             }
             _ => (None, &tls.without_client_auth),
         };
-        let config = if tcp_route.is_some() {
+        let config = if tcp_route.is_some() && !needs_http2(&hello.accepted.client_hello()) {
             &configs.tcp
         } else {
             &configs.http
@@ -430,6 +430,19 @@ impl NewConnection<'_> {
         admitted.set_lifetime(lifetime);
         Ok(admitted)
     }
+}
+
+/// Returns true if a client offers HTTP/2 without HTTP/1.1. Such a client, as for gRPC, hangs up
+/// unless the handshake confirms HTTP/2, and cannot talk to an instance that lacks it anyway.
+fn needs_http2(hello: &ClientHello<'_>) -> bool {
+    let offers = |wanted: &[u8]| {
+        hello
+            .alpn()
+            .into_iter()
+            .flatten()
+            .any(|name| name == wanted)
+    };
+    offers(b"h2") && !offers(b"http/1.1")
 }
 
 /// Returns true if the handshake should ask for a client certificate. `tcp_route` is `None` for a

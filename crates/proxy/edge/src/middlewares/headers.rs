@@ -127,25 +127,17 @@ pub(crate) fn host_of(headers: &HeaderMap) -> &str {
         .unwrap_or_default()
 }
 
-/// Sets `X-Forwarded-Port` to the port that the client has asked for, unless a trusted proxy has
-/// already set the header.
-pub(crate) fn add_port(headers: &mut HeaderMap, is_secure: bool) {
-    if headers.contains_key(X_FORWARDED_PORT) {
-        return;
+/// Formats a port as a header value. The two usual ports need no allocation.
+pub(crate) fn port_header(port: u16) -> HeaderValue {
+    match port {
+        80 => HeaderValue::from_static("80"),
+        443 => HeaderValue::from_static("443"),
+        other => HeaderValue::from(other),
     }
-    let port = host_of(headers)
-        .rsplit_once(':')
-        .and_then(|(_, port)| port.parse::<u16>().ok());
-    let value = match port {
-        Some(port) => HeaderValue::from(port),
-        None if is_secure => HeaderValue::from_static("443"),
-        None => HeaderValue::from_static("80"),
-    };
-    set(headers, X_FORWARDED_PORT, value);
 }
 
 /// The headers whose information is repeated in the `Forwarded` header.
 const REPEATED_IN_FORWARDED: [&str; 3] =
     ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
-const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub(crate) const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");

@@ -12,10 +12,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::host;
-use tribune_balancer::proxy::Refusal;
-use tribune_routes::model::{LimitKey, Redirect, Rewrite, Route, Step};
+use tribune_balancer::proxy::{Refusal, set_path};
+use tribune_routes::model::{LimitKey, Redirect, Rewrite, Rewritten, Route, Step};
 
 use self::basic_auth::{BasicAuth, UserFiles};
 use self::counters::Counters;
@@ -94,6 +96,22 @@ impl PlannedStep {
             },
         }
     }
+}
+
+/// Rewrites the path of a request.
+pub(crate) fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
+    let rewritten = rewrite.apply(head.uri.path());
+    let rewritten =
+        rewritten.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let Some(Rewritten { path, header }) = rewritten else {
+        return Ok(());
+    };
+    if let Some((name, value)) = header
+        && let Ok(value) = HeaderValue::try_from(value.into_bytes())
+    {
+        headers::set(&mut head.headers, HeaderName::from_static(name), value);
+    }
+    set_path(head, path)
 }
 
 /// Builds the response for a client whose address an allow list or a deny list refuses.

@@ -10,7 +10,10 @@ fn canary_block(percent: u32) -> Value {
         { "tags": ["canary"], "percent": percent },
         { "tags": ["stable"], "percent": 100 - percent },
     ]);
-    json!({ "routes": [{ "service": "web", "split": split, "sticky_cookie": "seat" }] })
+    json!({
+        "routes": [{ "service": "web", "split": split, "sticky_cookie": "seat" }],
+        "show_error_details": true,
+    })
 }
 
 fn cookie(reply: &Reply) -> String {
@@ -83,7 +86,7 @@ async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works
 
 #[tokio::test]
 async fn tags_bring_routes_with_the_instances_that_have_them() {
-    let front = Front::start(json!({ "routes_from_tags": true }));
+    let front = Front::start(json!({ "routes_from_tags": true, "show_error_details": true }));
     let one = Echo::start("one").await;
     let two = Echo::start("two").await;
     let mut rows = [

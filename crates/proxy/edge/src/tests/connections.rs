@@ -301,3 +301,28 @@ async fn a_request_does_not_wait_for_the_tags_again_after_its_handshake() {
         Ok(false)
     );
 }
+
+#[tokio::test]
+async fn a_tls_route_confirms_http2_only_to_a_client_that_needs_it() {
+    let ca = Ca::new(&["*.a.test"]);
+    let web = Echo::start("web-1").await;
+    let front = Front::start(json!({
+        "listen_https": "127.0.0.1:0", "certificate_dir": ca.directory(),
+        "routes": [{ "protocol": "tls", "host": "raw.a.test", "service": "web" }],
+    }));
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
+    let https = front.open("https");
+    for (offered, expected) in [
+        (&["h2"][..], Some("h2")),
+        (&["grpc-exp", "h2"], Some("h2")),
+        (&["h2", "http/1.1"], None),
+        (&["mqtt"], None),
+    ] {
+        let mut client = rustls::ClientConfig::clone(&ca.client(None));
+        client.alpn_protocols = offered.iter().map(|name| name.as_bytes().into()).collect();
+        let stream = shake(&Arc::new(client), https.address(), "raw.a.test").await;
+        let stream = stream.unwrap();
+        let agreed = stream.get_ref().1.alpn_protocol();
+        assert_eq!(agreed, expected.map(str::as_bytes), "{offered:?}");
+    }
+}

@@ -165,3 +165,18 @@ async fn a_route_that_skips_verification_shares_no_connection_with_one_that_veri
         [200, 503]
     );
 }
+
+#[tokio::test]
+async fn idle_websockets_do_not_use_up_the_requests_of_an_instance() {
+    let front = Front::start(json!({ "service": "web", "max_requests": 1 }));
+    let web = Echo::start("web-1").await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
+    let mut websockets = Vec::new();
+    for _ in 0..3 {
+        let upgrade = "connection: upgrade\nupgrade: websocket";
+        let mut stream = front.begin("GET", "a/", upgrade).await;
+        assert_eq!(Reply::read(&mut stream).await.status, 101);
+        websockets.push(stream);
+    }
+    assert_eq!(front.get("a/", "").await.status, 200);
+}

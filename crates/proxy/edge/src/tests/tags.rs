@@ -74,3 +74,69 @@ async fn the_lists_of_a_fabio_tag_test_the_peer_and_every_forwarded_address() {
         assert_eq!(reply.status, status, "{list} {sent}");
     }
 }
+
+#[tokio::test]
+async fn a_rule_sees_the_headers_that_describe_the_client() {
+    let web = Echo::start("web").await;
+    let direct = Front::start(json!({ "routes_from_tags": true }));
+    let behind =
+        Front::start(json!({ "routes_from_tags": true, "trusted_proxies": ["127.0.0.1"] }));
+    let own_address = "Header(`X-Real-Ip`, `127.0.0.1`)";
+    let visitor = r"HeaderRegexp(`X-Real-Ip`, `^192\.`)";
+    for (front, rule, url, sent, status) in [
+        (&direct, own_address, "a/", "", 200),
+        (&direct, visitor, "a/", "x-real-ip: 192.0.2.1", 404),
+        (&behind, visitor, "a/", "x-real-ip: 192.0.2.1", 200),
+        (&behind, visitor, "a/", "x-forwarded-for: 192.0.2.1", 200),
+        (&direct, "Header(`X-Forwarded-Port`, `80`)", "a/", "", 200),
+        (
+            &direct,
+            "Header(`X-Forwarded-Port`, `80`)",
+            "a:81/",
+            "",
+            404,
+        ),
+    ] {
+        let rule_tag = format!("traefik.http.routers.r.rule={rule}");
+        front.register("web", &[web.row("web", &[ROUTER[0], &rule_tag])]);
+        assert_eq!(front.get(url, sent).await.status, status, "{rule} {sent}");
+    }
+}
+
+#[tokio::test]
+async fn a_trusted_proxy_may_name_its_client_in_x_real_ip_alone() {
+    let web = Echo::start("web").await;
+    let only_real_ip = "x-real-ip: 192.0.2.1";
+    let both = "x-real-ip: 192.0.2.1\nx-forwarded-for: 192.0.2.2";
+    for (trusted, sent, expected) in [
+        ("127.0.0.1", only_real_ip, "192.0.2.1"),
+        ("127.0.0.1", both, "192.0.2.2"),
+        (
+            "127.0.0.1",
+            &both.replace("192.0.2.2", "unknown"),
+            "127.0.0.1",
+        ),
+        ("127.0.0.1", "", "127.0.0.1"),
+        ("10.0.0.1", only_real_ip, "127.0.0.1"),
+    ] {
+        let front = Front::start(json!({ "routes_from_tags": true, "trusted_proxies": [trusted] }));
+        front.register("web", &[web.row("web", &ROUTER)]);
+        let reply = front.get("a/", sent).await;
+        assert_eq!(reply.received("x-real-ip"), Some(expected), "{sent}");
+    }
+}
+
+#[tokio::test]
+async fn a_negative_max_age_ends_the_sticky_cookie_at_once() {
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let web = Echo::start("web").await;
+    let tags = [
+        ROUTER[0],
+        ROUTER[1],
+        "traefik.http.services.s.loadbalancer.sticky.cookie.maxage=-1",
+    ];
+    front.register("web", &[web.row("web", &tags)]);
+    let reply = front.get("a/", "").await;
+    assert!(reply.header("set-cookie").unwrap().contains("; Max-Age=0"));
+    assert_eq!(front.edge.table().warnings(), []);
+}

@@ -45,8 +45,8 @@ pub(crate) struct ServerTls {
 #[derive(Clone)]
 pub(crate) struct Configs {
     pub http: Arc<ServerConfig>,
-    /// The configuration for TCP routes. It negotiates no ALPN protocol, because only the instance
-    /// knows which protocol it speaks.
+    /// The usual configuration for TCP routes. It negotiates no ALPN protocol, because only the
+    /// instance knows which protocol it speaks.
     pub tcp: Arc<ServerConfig>,
     resumption: Resumption,
 }

@@ -21,6 +21,12 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The address to listen on, such as `\":5432\"`.";
     "load_balancer.listeners.protocol" "string" "`\"http\"`"
         : "What the listener serves: `\"http\"`, `\"https\"` or `\"tcp\"`.";
+    "load_balancer.listeners.middlewares" "list of strings" "none"
+        : "Names from `load_balancer.middlewares`. Their steps run on every route of this \
+           listener, before the route's own steps. That includes routes from tags.";
+    "load_balancer.show_error_details" "boolean" "`false`"
+        : "Makes the load balancer's own 5xx responses say what has failed. Such a message names \
+           services, so leave this off if the public can reach the load balancer.";
     "load_balancer.proxy_protocol_from" "list of networks" "none"
         : "The peers whose connections must begin with a PROXY protocol header. Set it behind a \
            TCP load balancer, so that the address of the real client is known.";

@@ -13,7 +13,7 @@ use tribune_balancer_core::limits::parse_network;
 
 use super::names::Protocol;
 use super::rule::{Call, Rule};
-use crate::model::{Condition, PathMatch, Pattern, Problem, ValueMatch, is_token};
+use crate::model::{AddedHeader, Condition, PathMatch, Pattern, Problem, ValueMatch, is_token};
 use crate::tags::reader::{Reader, invalid, is_host_name, shortened};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,15 +29,27 @@ enum PathExtent {
     Prefix,
 }
 
-/// The condition that no request meets.
-const NEVER: Condition = Condition::Any(Vec::new());
-
 /// Returns the stand-in for a matcher that Tribune cannot evaluate. It is the result that lets the
 /// rule match: true, or false inside a `!`. A route with such a matcher answers 503 instead of
 /// forwarding. It must catch every request that the rule may be meant for, or those requests could
 /// reach a less protected route.
 fn assume_rule_matches(is_negated: bool) -> Condition {
-    if is_negated { NEVER } else { Condition::ALWAYS }
+    if is_negated {
+        Condition::NEVER
+    } else {
+        Condition::ALWAYS
+    }
+}
+
+fn header_condition(name: &str, value: ValueMatch) -> Condition {
+    let name = name.to_ascii_lowercase();
+    match AddedHeader::ALL
+        .into_iter()
+        .find(|header| header.name() == name)
+    {
+        Some(header) => Condition::AddedHeader { header, value },
+        None => Condition::Header { name, value },
+    }
 }
 
 /// What a variable such as `{name}` matches in a host name: one label.
@@ -94,7 +106,7 @@ impl Translator<'_> {
             }
             Rule::Not(inner) => {
                 let inner = self.condition(inner, !is_negated)?;
-                Ok(if inner == NEVER {
+                Ok(if inner == Condition::NEVER {
                     Condition::ALWAYS
                 } else {
                     Condition::Not(Box::new(inner))
@@ -150,18 +162,13 @@ impl Translator<'_> {
                 Ok(Condition::Method(method.to_ascii_uppercase()))
             }),
             (Protocol::Http, "header" | "headers", [name, value]) if is_token(name) => {
-                let value = ValueMatch::Exact(value.clone());
-                Ok(Condition::Header {
-                    name: name.to_ascii_lowercase(),
-                    value,
-                })
+                Ok(header_condition(name, ValueMatch::Exact(value.clone())))
             }
             (Protocol::Http, "headerregexp" | "headersregexp", [name, regex]) if is_token(name) => {
-                let value = ValueMatch::Regex(self.pattern(regex)?);
-                Ok(Condition::Header {
-                    name: name.to_ascii_lowercase(),
-                    value,
-                })
+                Ok(header_condition(
+                    name,
+                    ValueMatch::Regex(self.pattern(regex)?),
+                ))
             }
             (Protocol::Http, "query", _) => self.query(matcher, values),
             (Protocol::Http, "queryregexp", [name]) => Ok(Condition::Query {
@@ -204,7 +211,7 @@ impl Translator<'_> {
             shortened(host)
         );
         self.warnings.push(invalid(&self.option, reason));
-        Ok(NEVER)
+        Ok(Condition::NEVER)
     }
 
     /// Translates a pattern for the host. In Traefik 2 it is a template, even if it has no

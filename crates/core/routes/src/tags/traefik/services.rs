@@ -114,15 +114,21 @@ fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<Sticky
         is_secure: cookie.flag("secure")?,
         is_http_only: cookie.flag("httponly")?,
         same_site: cookie.parsed("samesite", "none, lax or strict", parse_same_site)?,
-        max_age: cookie
-            .number("maxage")?
-            .filter(|seconds| *seconds > 0)
-            .map(Duration::from_secs),
+        max_age: cookie.number("maxage")?.and_then(cookie_lifetime),
         path: cookie.parsed("path", "a path", |text| owned_if(text, is_cookie_path))?,
         domain: cookie.parsed("domain", "a host name", |text| owned_if(text, is_host_name))?,
     };
     cookie.finish()?;
     Ok(Some(sticky_cookie))
+}
+
+/// Converts a `maxAge`. With zero, the cookie lasts for the browser's session. With a negative
+/// number, it expires at once.
+fn cookie_lifetime(max_age_s: i64) -> Option<Duration> {
+    if max_age_s == 0 {
+        return None;
+    }
+    Some(Duration::from_secs(max_age_s.max(0).unsigned_abs()))
 }
 
 fn owned_if(text: &str, is_valid: fn(&str) -> bool) -> Option<String> {

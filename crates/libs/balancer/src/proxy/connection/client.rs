@@ -159,6 +159,12 @@ impl Client {
         }
     }
 
+    /// Returns true if this client may read why the proxy has failed to serve its request.
+    pub fn may_see_error_details(&self) -> bool {
+        let handler = self.handler.as_ref();
+        handler.is_none_or(|handler| handler.shows_error_details())
+    }
+
     /// Completes when the connection's handler withdraws the client's access, for example because
     /// permissions have changed since the client connected. Never completes without a handler.
     pub async fn revoked(&self) {

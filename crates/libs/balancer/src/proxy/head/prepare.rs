@@ -11,7 +11,7 @@ use hyper::{Request, StatusCode, Uri, Version};
 use super::forwarded::ClientInfo;
 use super::headers::prepare_request;
 use crate::proxy::refusal::Refusal;
-use crate::proxy::router::{Backend, Exchange, RetryPolicy};
+use crate::proxy::router::{Backend, Exchange, Fallback, RetryPolicy};
 use crate::proxy::services::Service;
 
 /// Where a request goes.
@@ -25,6 +25,8 @@ pub struct Route {
     /// supplied by the `Handler` that routed the request.
     pub exchange: Option<Rc<dyn Exchange>>,
     pub retries: Option<Arc<RetryPolicy>>,
+    /// The other backends that a retry may go to.
+    pub fallback: Option<Box<dyn Fallback>>,
     pub host: InstanceHost,
     /// The hashed id of a preferred instance, as for sticky sessions. The request goes to that
     /// instance if the instance is available.
@@ -56,6 +58,7 @@ impl Route {
             upgrade: None,
             exchange: None,
             retries: None,
+            fallback: None,
             host: InstanceHost::OfRequest,
             pin: None,
             is_mesh: false,

@@ -5,7 +5,7 @@
 //! kinds are counted separately, and both draw on the service's retry *budget*.
 //!
 //! A retry takes two decisions. `claim_retry` allows it and pays for it. Then `select` must find an
-//! instance, or else the client gets the result of the previous attempt.
+//! instance, or else the delivery ends with the result of the previous attempt.
 //!
 //! Invariant: a retry goes to an instance that has not been tried yet, as long as there is one.
 
@@ -55,27 +55,33 @@ pub struct Delivery<'a> {
 /// resources until the body of the response ends.
 type AttemptResult = Result<(Response<InstanceBody>, Lease), AttemptError>;
 
+/// What has been tried for one request, at all of its backends.
 #[derive(Default)]
-struct Attempts {
-    /// The ids of the instances that have been tried.
+pub struct Attempts {
+    /// The ids of the current backend's instances that have been tried.
     tried: Vec<String>,
     /// The address of the last instance that has sent no response.
     failed_address: String,
     safe_retries: u32,
     retries_by_policy: u32,
+    /// True if the last attempt has failed, and another backend may safely get the request.
+    pub may_fall_back: bool,
 }
 
 impl Delivery<'_> {
-    /// Sends the request, with retries, and returns the response of the last attempt.
+    /// Sends the request, with retries, and returns the response of the last attempt. After a
+    /// failure, `attempts` says whether the caller may try another backend of the route.
     ///
     /// # Errors
     /// Fails if no instance is available, or the last attempt produces no response.
     pub async fn run(
         &self,
         request: &mut Request<RequestBody>,
+        attempts: &mut Attempts,
     ) -> Result<(Response<InstanceBody>, Lease), Refusal> {
         let service = &self.route.service;
-        let mut attempts = Attempts::default();
+        // Another backend may have the same instances, for example at another port.
+        attempts.tried.clear();
         // The result of the previous attempt. The client gets it if no instance is left for a
         // retry.
         let mut last_result: Option<Box<AttemptResult>> = None;
@@ -112,7 +118,7 @@ impl Delivery<'_> {
                 // Release the previous attempt's response before the next attempt starts.
                 drop(last_result.take());
                 request.body_mut().restart();
-                if self.needs_back_off(target, &attempts) {
+                if self.needs_back_off(target, attempts) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                     now = services::now();
                 }
@@ -127,7 +133,7 @@ impl Delivery<'_> {
             );
             let saved_headers = self.save_headers(request, is_http1);
             let result = self.attempt(request, target, login_connection, now).await;
-            let will_retry = self.claim_retry(&result, request, &mut attempts);
+            let will_retry = self.claim_retry(&result, request, attempts);
             if self.progress.number.is_some() {
                 self.log_attempt(target, &result, will_retry);
             }
@@ -143,8 +149,12 @@ impl Delivery<'_> {
             }
             last_result = Some(Box::new(result));
         };
-        request.body().stop_buffering();
-        result.map_err(|error| self.error_for_client(error, &attempts.failed_address))
+        result.map_err(|error| {
+            attempts.may_fall_back = error.cause.is_safe_to_repeat(request)
+                && attempts.safe_retries <= self.settings.retries
+                && request.body().can_restart();
+            self.error_for_client(error, &attempts.failed_address)
+        })
     }
 
     #[cold]
@@ -207,6 +217,7 @@ impl Delivery<'_> {
         let fault = || Fault::new(kind, format!("the instance at {address}: {reason}"));
         Refusal {
             is_cancelled: cause == Cause::Cancelled,
+            names_service: true,
             failure,
             fault: failure.map(|_| Box::new(fault())),
             ..refusal

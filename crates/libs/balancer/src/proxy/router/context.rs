@@ -14,7 +14,7 @@ use super::requests::{NextHop, is_grpc_call};
 use super::{Backend, Dispatch, Exchange, ProxyMode};
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
-use crate::proxy::instance::retries::Delivery;
+use crate::proxy::instance::retries::{Attempts, Delivery};
 use crate::proxy::instance::routed::RoutedUpstreams;
 use crate::proxy::progress::Progress;
 use crate::proxy::refusal::{Failure, Refusal};
@@ -81,7 +81,7 @@ impl RequestContext<'_> {
             progress: self.progress,
         };
         let mut request = Request::from_parts(head, RequestBody::default());
-        let (answer, lease) = delivery.run(&mut request).await?;
+        let (answer, lease) = delivery.run(&mut request, &mut Attempts::default()).await?;
         let bad_gateway = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Err(bad_gateway(

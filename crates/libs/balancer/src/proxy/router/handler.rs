@@ -33,6 +33,12 @@ pub trait Handler {
         ProxyMode::Reverse
     }
 
+    /// Returns false if the proxy's own 5xx responses must not say what has failed, because their
+    /// messages name services and instances. The request's `Exchange` still gets the message.
+    fn shows_error_details(&self) -> bool {
+        true
+    }
+
     /// Called with each request as its client sent it, before the proxy changes any header.
     fn inspect(&self, _head: &mut Parts) {}
 
@@ -133,6 +139,23 @@ pub struct Forward {
     /// Counts how the request ends, or whether the TCP connection reaches an instance. To count the
     /// handler's own refusals too, use [`Dispatch::count_in`].
     pub tally: Option<Arc<Tally>>,
+    /// Supplies another backend for a retry, once this backend has no instance left to try.
+    pub fallback: Option<Box<dyn Fallback>>,
+}
+
+/// The backends of a route that a request or a connection has not tried yet. The proxy asks for one
+/// only if a retry can do no harm, and the setting `retries` allows it.
+pub trait Fallback {
+    /// Returns the backend to try next, or `None` if none is left.
+    fn next(self: Box<Self>) -> Option<Alternative>;
+}
+
+/// Another backend for a request or a connection that has failed.
+pub struct Alternative {
+    /// The proxy ignores `body_bytes_max` and `exchange`, which stay as they were first set.
+    pub forward: Forward,
+    /// The head of the request, edited for this backend. `None` for a TCP connection.
+    pub head: Option<Parts>,
 }
 
 /// The set of instances from which the proxy selects one.
@@ -168,6 +191,7 @@ impl Forward {
             retries: None,
             exchange: None,
             tally: None,
+            fallback: None,
         }
     }
 }

@@ -25,8 +25,8 @@ pub use self::deprecated::{Choice, Direction, Director, Forwarding, Router, Sess
 pub use self::edits::HeaderChange;
 pub use self::exchange::{Addresses, Exchange, RetryPolicy};
 pub use self::handler::{
-    ClientAddress, ConnectionHandler, Decision, Dispatch, Forward, Handler, MaybePending,
-    ProxyMode, TcpHandler,
+    Alternative, ClientAddress, ConnectionHandler, Decision, Dispatch, Fallback, Forward, Handler,
+    MaybePending, ProxyMode, TcpHandler,
 };
 pub use super::lifetime::{Lifetime, LifetimeSource};
 pub use super::services::now;

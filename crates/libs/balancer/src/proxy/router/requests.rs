@@ -13,13 +13,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::header::{HOST, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Uri, Version};
 
 use super::context::RequestContext;
 use super::handler::Destination;
-use super::{Backend, ClientAddress, Decision, Handler as _, MaybePending, ProxyMode};
+use super::{Alternative, Backend, ClientAddress, Decision, Handler as _, MaybePending, ProxyMode};
 use crate::proxy::head::hops::apply_max_forwards;
 use crate::proxy::head::prepare::{
     InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
@@ -117,8 +117,52 @@ pub(in crate::proxy) async fn prepare(
     route.key = forward.key;
     route.pin = forward.pin;
     route.retries = forward.retries;
+    route.fallback = forward.fallback;
     route.upgrade = upgrade;
     Ok(Prepared::Forward(pools, route))
+}
+
+/// Prepares a request that has failed on the route `failed` for that route's next backend. Returns
+/// `None` if no backend is left, or if the next one has no retry left in its budget.
+#[cold]
+pub(in crate::proxy) fn fall_back(
+    failed: Route,
+    request: &mut Request<RequestBody>,
+    context: RequestContext<'_>,
+) -> Option<(Rc<RulesAndPools>, Route)> {
+    let Alternative { forward, head } = failed.fallback?.next()?;
+    let (Destination::Backend(backend), Some(mut head)) = (forward.destination, head) else {
+        return None;
+    };
+    let mode = context.client.proxy_mode();
+    let next_hop = NextHop::of_backend(&backend, &mut head, mode, context).ok()?;
+    if !next_hop.service.retries.spend() {
+        return None;
+    }
+    let wants_http2 = is_grpc_call(&head) || next_hop.is_http2;
+    let uses_http2 = wants_http2 && failed.upgrade.is_none();
+    let (pools, route) = next_hop.prepare(&mut head, mode, uses_http2).ok()?;
+    if let Some(tally) = forward.tally {
+        context.progress.count_in(tally);
+    }
+
+    // The proxy may have added the body's length after the handler had copied the head.
+    if let Some(length) = request.headers().get(CONTENT_LENGTH) {
+        head.headers.insert(CONTENT_LENGTH, length.clone());
+    }
+    let mut body = request.body().clone();
+    body.restart();
+    *request = Request::from_parts(head, body);
+    let route = Route {
+        key: forward.key,
+        pin: forward.pin,
+        retries: forward.retries,
+        fallback: forward.fallback,
+        upgrade: failed.upgrade,
+        exchange: failed.exchange,
+        ..route
+    };
+    Some((pools, route))
 }
 
 /// Asks the connection's handler what to do with a request. If the connection has no handler, the
