@@ -230,7 +230,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
 }
 
 /// Reads and merges all sources. It fails only if one is unreadable. Other mistakes stay in the
-/// `Findings`, so that the user sees those of every stage at once.
+/// `Findings`, so that the user sees all mistakes at once.
 fn read_sources(
     args: &AgentArgs,
     environment: &dyn Environment,

@@ -57,7 +57,7 @@ pub(crate) struct AntiEntropy {
     /// normally the order in which they changed locally. Among items with the same position, the
     /// node comes before a service, and a service before a check.
     ///
-    /// An item may move forward, but never back, because a request is answered as soon as the
+    /// An item's position may only decrease, because a request is answered as soon as the
     /// writes have passed its position.
     queue: SortedSet<(QueuePosition, Item)>,
     /// The inverse of `queue`: the position of each queued item.

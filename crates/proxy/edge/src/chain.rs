@@ -1,5 +1,4 @@
-//! The steps that a request or a connection passes: first those of its listener, and then those of
-//! its route.
+//! The steps that a request or a connection passes: first its listener's, and then its route's.
 
 use std::sync::Arc;
 

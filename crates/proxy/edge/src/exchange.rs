@@ -42,6 +42,8 @@ pub(crate) struct OpenExchange {
     /// A route may divide its traffic among several backends. This is the index of the backend that
     /// gets the request, which is kept for the log and the sticky cookie.
     split: Cell<Option<usize>>,
+    /// The backend for a retry, which replaces `split` once one of its instances is tried.
+    next_split: Cell<Option<usize>>,
     /// True if the request is a probe, whose response says how far it has come.
     is_probe: Cell<bool>,
 }
@@ -66,6 +68,10 @@ impl OpenExchange {
 
     pub fn set_split(&self, position: usize) {
         self.split.set(Some(position));
+    }
+
+    pub fn set_next_split(&self, position: usize) {
+        self.next_split.set(Some(position));
     }
 
     pub fn mark_as_probe(&self) {
@@ -171,6 +177,9 @@ impl Exchange for OpenExchange {
     }
 
     fn note_instance(&self, instance: &Instance) {
+        if let Some(position) = self.next_split.take() {
+            self.set_split(position);
+        }
         self.set_pin(|| Some(instance.pin()));
         if let Some(record) = self.record.get() {
             record.note_instance(&instance.address);

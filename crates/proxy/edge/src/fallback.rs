@@ -62,7 +62,7 @@ impl OtherSplits {
         forward.key = self.hash_key.unwrap_or(0);
         forward.tally = Some(split.tally.clone());
         if let Some(exchange) = &self.exchange {
-            exchange.set_split(split_index);
+            exchange.set_next_split(split_index);
         }
         Some(Alternative { forward, head })
     }

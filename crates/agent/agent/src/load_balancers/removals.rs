@@ -26,7 +26,7 @@ const IN_USE_TIME: Duration = Duration::from_secs(60);
 const TEST_TIME: Duration = Duration::from_secs(3600);
 /// The pause between two tests of a removed address.
 const TEST_PAUSE: Duration = Duration::from_secs(1);
-/// A port on the same machine answers at once, unless its packets are dropped.
+/// How long a test waits to connect. Only a port whose packets are dropped takes this long.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 
 type Addresses = BTreeSet<SocketAddr>;

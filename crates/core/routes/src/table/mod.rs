@@ -138,7 +138,7 @@ impl Table {
         self.refresh(&stale, groups, changes)
     }
 
-    /// Returns the entry whose steps run before those of every route on the named listener.
+    /// Returns the entry with the named listener's middlewares, which run before any route's steps.
     pub fn listener_middlewares(&self, listener: &str) -> Option<&Arc<Entry>> {
         let mut entries = self.listener_middlewares.iter();
         entries.find(|entry| entry.route.is_on(listener))
@@ -616,8 +616,8 @@ impl Changes {
     }
 }
 
-/// Returns the middlewares for a protected listener that `settings` no longer has. Its open
-/// connections may still bring requests, so the new middlewares refuse everybody.
+/// If a reload has removed a protected listener, returns middlewares that refuse every request that
+/// still arrives on the listener's open connections.
 fn guard_removed_listener(middlewares: &Route, settings: &Settings) -> Option<Route> {
     let mut listeners = settings.listeners.iter();
     let still_exists = listeners.any(|listener| middlewares.is_on(&listener.name));

@@ -21,7 +21,7 @@ pub struct Refusal {
     /// True if the service instance cancelled the request, for example at its gRPC deadline. This
     /// is not logged as a problem.
     pub(in crate::proxy) is_cancelled: bool,
-    /// True if `text` names the service, even if the status blames the client.
+    /// True if `text` names the service, so `hide_details` must hide it even with a 4xx status.
     pub(in crate::proxy) names_service: bool,
     /// How the service's instances failed to serve the request. `None` if the error has another
     /// cause, such as denied access.

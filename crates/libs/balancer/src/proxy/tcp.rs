@@ -83,7 +83,8 @@ async fn connect_to_backends(
         // The dialer gets the client's addresses, because it may have to send them to the instance
         // in a PROXY protocol header.
         let dialer = backend.dialer(addresses);
-        let (rules, service) = (&backend.rules, &backend.service);
+        let rules = &backend.rules;
+        let service = &backend.service;
         let connected = connect(
             rules,
             service,

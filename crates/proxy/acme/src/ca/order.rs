@@ -24,8 +24,8 @@ use crate::store::Certificate;
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
-/// How long a CA may go on retrying a challenge that has failed, before the attempt is given up.
-/// Some CAs never mark such a challenge as invalid. Source: RFC 8555, section 8.2.
+/// If a validation is still pending after this time and has an error, the attempt is given up.
+/// Some CAs keep retrying such a challenge instead of failing it. Source: RFC 8555, section 8.2.
 const VALIDATION_RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Places a new order at the CA. `replaced` is the renewal identifier of the old certificate, which

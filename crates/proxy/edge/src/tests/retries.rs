@@ -148,3 +148,16 @@ async fn an_instance_is_tried_again_at_the_port_of_another_split() {
     let _watches = front.answer_watches(&[live.row("web", &[])]).await;
     assert_eq!(front.get("a/", "").await.instance(), "live");
 }
+
+#[tokio::test]
+async fn a_split_that_has_reached_max_requests_leaves_a_request_to_another() {
+    let (busy, idle) = (Echo::start("busy").await, Echo::start("idle").await);
+    let front = Front::start(json!({ "routes_from_tags": true, "max_requests": 1 }));
+    front.register("green", &[busy.row("green", &["urlprefix-a/ weight=1"])]);
+    front.register("blue", &[idle.row("blue", &["urlprefix-a/"])]);
+    let _unfinished_upload = front.begin("POST", "a/", "content-length: 9").await;
+    while busy.connections() == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(front.get("a/", "").await.instance(), "idle");
+}

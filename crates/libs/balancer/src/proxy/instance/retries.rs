@@ -64,7 +64,7 @@ pub struct Attempts {
     failed_address: String,
     safe_retries: u32,
     retries_by_policy: u32,
-    /// True if the last attempt has failed, and another backend may safely get the request.
+    /// True if the backend has no instance left, and another backend may safely get the request.
     pub may_fall_back: bool,
 }
 
@@ -87,6 +87,7 @@ impl Delivery<'_> {
         let mut last_result: Option<Box<AttemptResult>> = None;
         // This is the HTTP version towards the instance, which may differ from the client's.
         let is_http1 = request.version() != Version::HTTP_2;
+        let mut has_untried_instances = false;
         let result = loop {
             let selection = service.selection().await;
             let is_retry = last_result.is_some();
@@ -110,6 +111,7 @@ impl Delivery<'_> {
                 if let Some(result) = last_result {
                     break *result;
                 }
+                attempts.may_fall_back = true;
                 let refusal = Refusal::no_instance(self.settings, &service.name, &selection);
                 return Err(refusal);
             };
@@ -138,6 +140,8 @@ impl Delivery<'_> {
                 self.log_attempt(target, &result, will_retry);
             }
             if result.is_err() {
+                let tried_count = attempts.tried.len() + 1;
+                has_untried_instances = !will_retry && selection.targets().count() > tried_count;
                 attempts.failed_address.clone_from(&target.instance.address);
             }
             if !will_retry {
@@ -150,7 +154,8 @@ impl Delivery<'_> {
             last_result = Some(Box::new(result));
         };
         result.map_err(|error| {
-            attempts.may_fall_back = error.cause.is_safe_to_repeat(request)
+            attempts.may_fall_back = !has_untried_instances
+                && error.cause.is_safe_to_repeat(request)
                 && attempts.safe_retries <= self.settings.retries
                 && request.body().can_restart();
             self.error_for_client(error, &attempts.failed_address)
