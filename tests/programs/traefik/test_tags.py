@@ -51,6 +51,7 @@ def balancer(agent: Agent) -> Process:
       ]
       certificates     = [{{ cert_file = "{certificate}", key_file = "{key}" }}]
       routes_from_tags = true
+      show_error_details = true
       allowed_auth_urls = ["http://127.0.1.1:{AUTH_PORT}", "http://127.0.1.2:{AUTH_PORT}"]
     }}"""
     file = agent.sandbox.write("lb.hcl", settings)
