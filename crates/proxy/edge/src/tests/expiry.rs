@@ -71,6 +71,7 @@ async fn a_connection_ends_when_the_verified_certificate_of_its_instance_expires
     let web = Echo::speaking("web-1", Speaks::Tls(acceptor_with(key))).await;
     let front = Front::start(json!({
         "instance_tls": true, "instance_ca_file": ca.file(), "instance_server_name": "inner.test",
+        "show_error_details": true,
         "routes": [
             { "host": "verified", "service": "web" },
             { "host": "unverified", "service": "web", "instance_skip_verify": true },
