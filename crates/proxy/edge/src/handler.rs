@@ -30,6 +30,7 @@ use crate::middlewares::{Authentication, PlannedStep, forbidden, headers, rewrit
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
+use crate::sticky::Affinity;
 use crate::{forwarded, probe, split, tls, trailers};
 
 /// Handles one HTTP request: finds its route, runs the route's steps, and chooses a backend.
@@ -470,10 +471,17 @@ impl<'a> RequestHandler<'a> {
         plan: &Plan,
         head: &Parts,
     ) -> BackendChoice {
+        let has_instance = |Affinity { split, pin }| {
+            let selection = plan
+                .splits
+                .get(split)
+                .and_then(|split| split.slot.selection());
+            selection.is_some_and(|own| own.targets().any(|target| target.instance.pin() == pin))
+        };
         let cookie = plan
             .sticky
             .as_ref()
-            .and_then(|sticky| sticky.read(&head.headers));
+            .and_then(|sticky| sticky.read(&head.headers, has_instance));
         let split_index = if plan.splits.len() == 1 {
             0
         } else {

@@ -46,24 +46,40 @@ impl Sticky {
     /// Returns the backend and the instance that the request's sticky cookie names. A client may
     /// send several cookies with the same name for different routes, so this uses the first that
     /// names one of this route's backends.
-    pub fn read(&self, headers: &HeaderMap) -> Option<Affinity> {
+    ///
+    /// Backends have the same hash if they differ only in their protections or weights.
+    /// `has_instance` then says which of them has the client's instance.
+    pub fn read(
+        &self,
+        headers: &HeaderMap,
+        has_instance: impl Fn(Affinity) -> bool,
+    ) -> Option<Affinity> {
         let pairs = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
         let mut values = pairs.filter_map(|pair| {
             pair.trim_ascii()
                 .strip_prefix(self.name.as_bytes())?
                 .strip_prefix(b"=")
         });
-        values.find_map(|value| self.parse_value(value))
+        values.find_map(|value| self.parse_value(value, &has_instance))
     }
 
     /// Parses a cookie's value. Returns `None` if it is invalid or names no backend of this route.
-    fn parse_value(&self, value: &[u8]) -> Option<Affinity> {
+    fn parse_value(
+        &self,
+        value: &[u8],
+        has_instance: &impl Fn(Affinity) -> bool,
+    ) -> Option<Affinity> {
         let value = str::from_utf8(value).ok()?;
         let (split_digits, pin_digits) = value.split_at_checked(SPLIT_HASH_DIGITS)?;
         let wanted = u64::from_str_radix(split_digits, 16).ok()?;
         let pin = u64::from_str_radix(pin_digits, 16).ok()?;
-        let split = self.split_hashes.iter().position(|hash| *hash == wanted)?;
-        Some(Affinity { split, pin })
+        let mut named = (self.split_hashes.iter().enumerate())
+            .filter(|(_, hash)| **hash == wanted)
+            .map(|(split, _)| Affinity { split, pin });
+        if named.clone().count() > 1 {
+            return named.find(|affinity| has_instance(*affinity));
+        }
+        named.next()
     }
 
     /// Adds the `Set-Cookie` header for `affinity` to the headers of a response.
@@ -141,9 +157,9 @@ mod tests {
             sticky.write(affinity, &mut headers);
             let own = headers[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
             headers.insert(COOKIE, others.parse().unwrap());
-            prop_assert_eq!(sticky.read(&headers), None);
+            prop_assert_eq!(sticky.read(&headers, |_| true), None);
             headers.insert(COOKIE, format!("{others}; {own}").parse().unwrap());
-            prop_assert_eq!(sticky.read(&headers), Some(affinity));
+            prop_assert_eq!(sticky.read(&headers, |_| true), Some(affinity));
         }
     }
 }

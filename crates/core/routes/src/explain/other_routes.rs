@@ -6,7 +6,7 @@
 //!
 //! 1. The loser does not match the request.
 //! 2. It has the better *rank* (its `Priority`, plus tie-breaks), but an exception demotes it. The
-//!    entry's `precedence` holds those exceptions. A *closed* route is one that answers 503.
+//!    entry's `standing` holds those exceptions. A *closed* route is one that answers 503.
 //! 3. It has the worse rank.
 
 use std::cmp::Reverse;
@@ -107,11 +107,14 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
 /// Explains why the route `winner` got the request, although the route `loser` normally takes
 /// precedence. For example, `loser` may have no healthy instance.
 fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
-    if loser.precedence.is_down {
+    if loser.standing.is_down {
         return "it has no healthy instance".to_owned();
     }
-    if loser.precedence.is_unplaced {
+    if loser.standing.is_unplaced {
         return "it is for an unknown listener, and another route names this one".to_owned();
+    }
+    if loser.route.is_closed() && loser.standing.tls_first.is_none() {
+        return "it is closed, and another service replaces its service".to_owned();
     }
     // On HTTPS, a Traefik router with `tls` can win over a higher-ranked route. A route that
     // restricts access, or answers 503 because it is misconfigured, can in turn win over that

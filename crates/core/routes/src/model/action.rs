@@ -9,7 +9,7 @@ use tribune_balancer_core::selection::by_weight;
 
 use super::{Problem, Redirect, Rewrite, joined};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Forward(Forward),
     /// Forwards to the service that the request's host names, such as `web` for
@@ -28,7 +28,7 @@ pub enum Action {
     Closed(Problem),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Forward {
     /// The backends among which requests are split. There is always at least one.
     pub splits: Vec<Split>,
@@ -37,7 +37,7 @@ pub struct Forward {
 }
 
 /// One backend of a route, with its share of the requests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Split {
     pub backend: BackendKey,
     pub share: Share,
@@ -50,7 +50,7 @@ pub struct Split {
 ///
 /// A route either gives every backend a relative `Weight`, or divides its requests among individual
 /// instances, using the variants `EachInstance` and `Even`. One route never mixes the two ways.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Share {
     /// The backend gets requests in proportion to this weight, compared with the weights of the
     /// route's other backends. Its number of instances does not matter.
@@ -79,6 +79,17 @@ pub struct BackendKey {
     /// True to call the instances through their sidecars, under the identity that the balancer's
     /// setting `mesh_service` gives.
     pub is_mesh: bool,
+    /// Limits a backend from tags to the instances that ask for exactly these protections. An
+    /// instance with other protections never joins it, not even for a request that is under way.
+    pub protection: Option<ProtectionId>,
+}
+
+/// Stands for all the protections that the tags of an instance ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProtectionId(pub u64);
+
+impl ProtectionId {
+    pub const UNPROTECTED: ProtectionId = ProtectionId(0);
 }
 
 /// Selects which instances of a service belong to a backend.
@@ -124,7 +135,7 @@ pub enum ProxyProtocol {
     V2,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StickyCookie {
     pub name: String,
     pub is_secure: bool,
@@ -137,7 +148,7 @@ pub struct StickyCookie {
     pub domain: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SameSite {
     None,
     Lax,

@@ -11,7 +11,7 @@ use super::{Pattern, Request, joined};
 /// Listings hide the value of a header or query parameter whose name contains one of these words.
 const SECRET_WORDS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Condition {
     /// Matches a host name, or a pattern with one `*` (see `host::matches`). For a TCP route, the
     /// server name of the TLS handshake is tested.
@@ -47,7 +47,7 @@ pub enum Condition {
 
 /// A header that describes the client. The balancer derives its value from the request, unless a
 /// trusted proxy has sent it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AddedHeader {
     RealIp,
     ForwardedPort,
@@ -55,7 +55,7 @@ pub enum AddedHeader {
 
 /// A test of the request's path. The constructors of `Condition` store each path in its canonical
 /// form (see `path::canonical`).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PathMatch {
     Exact(String),
     /// Matches any path that starts with this string, so `/api` also matches `/apis`.
@@ -66,7 +66,7 @@ pub enum PathMatch {
     Regex(Pattern),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ValueMatch {
     Present,
     Exact(String),
@@ -191,6 +191,14 @@ impl Condition {
             Condition::Any(parts) => parts.iter().all(Self::is_bound_to_hosts),
             _ => false,
         }
+    }
+
+    /// Returns the host names that the condition is limited to, or `None` if it has a pattern or
+    /// may match any other host.
+    pub fn exact_hosts(&self) -> Option<Vec<&str>> {
+        let hosts = self.named_hosts();
+        let has_pattern = hosts.iter().any(|name| name.contains('*'));
+        (self.is_bound_to_hosts() && !has_pattern).then_some(hosts)
     }
 
     fn in_parentheses(&self) -> String {

@@ -7,11 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_ordering::Order as _;
+
 use super::{
-    Action, Condition, Origin, Pattern, Priority, Problem, Step, TlsNeeds, Transport, Warning,
+    Action, BackendKey, Condition, Effect, Origin, Pattern, Priority, Problem, Step, TlsNeeds,
+    Transport, Warning,
 };
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Declarations {
     pub routes: Vec<DeclaredRoute>,
     /// Traefik's middlewares by name. The names of TCP middlewares start with `tcp:`.
@@ -25,7 +28,28 @@ pub struct Declarations {
     pub warnings: Vec<Warning>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+impl Declarations {
+    /// Returns the backends that an instance with these tags joins, sorted and without duplicates.
+    pub fn backends(&self) -> Vec<&BackendKey> {
+        let mut backends: Vec<_> = self.services.values().flat_map(Action::backends).collect();
+        for route in &self.routes {
+            if let Target::Action(action) = &route.target {
+                backends.extend(action.backends());
+            }
+        }
+        backends.order();
+        backends.dedup();
+        backends
+    }
+
+    /// True if the tags have a route that is missing from `routes`, because it could not be read.
+    pub fn has_unreadable_route(&self) -> bool {
+        let mut warnings = self.warnings.iter();
+        warnings.any(|warning| warning.effect == Effect::Dropped && !warning.subject.is_empty())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DeclaredRoute {
     pub origin: Origin,
     pub priority: Priority,
@@ -41,7 +65,7 @@ pub struct DeclaredRoute {
     pub target: Target,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Middleware {
     pub parts: Vec<Part>,
     /// Traefik's name for the type of the middleware, such as `basicauth`. `None` if the type does
@@ -51,7 +75,7 @@ pub struct Middleware {
 }
 
 /// One element in the list of things that a declared route or middleware does to a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
     Step(Step),
     Middleware(Reference),
@@ -61,7 +85,7 @@ pub enum Part {
 }
 
 /// The name by which a route or a middleware refers to a middleware.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Reference {
     /// The name of a middleware that is defined in service tags. The definition is looked up first
     /// in the tags of the same instance, then in the other instances of its service.
@@ -75,7 +99,7 @@ pub enum Reference {
 }
 
 /// What finally handles the requests of a route.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     Action(Action),
     /// The name of a Traefik service. Its definition is looked up first in the tags of the instance

@@ -14,8 +14,8 @@ mod step;
 mod warning;
 
 pub use self::action::{
-    Action, BackendKey, Forward, HostHeader, InstanceProtocol, ProxyProtocol, SameSite, Share,
-    Split, StickyCookie, Subset,
+    Action, BackendKey, Forward, HostHeader, InstanceProtocol, ProtectionId, ProxyProtocol,
+    SameSite, Share, Split, StickyCookie, Subset,
 };
 pub use self::condition::{AddedHeader, Condition, PathMatch, ValueMatch};
 pub use self::declarations::{Declarations, DeclaredRoute, Middleware, Part, Reference, Target};

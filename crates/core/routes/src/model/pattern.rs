@@ -4,6 +4,7 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use regex::bytes::{Regex, RegexBuilder};
@@ -105,6 +106,12 @@ impl Pattern {
         };
         replaced.extend(text.get(end..).unwrap_or_default());
         Ok(Some(String::from_utf8_lossy(&replaced).into_owned()))
+    }
+}
+
+impl Hash for Pattern {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.as_str().hash(hasher);
     }
 }
 

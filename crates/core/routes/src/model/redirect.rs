@@ -10,13 +10,13 @@ use super::pattern::{REPLACED_BYTES_MAX, TooLong};
 use super::rewrite::escape;
 use super::{Pattern, Request};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Redirect {
     pub target: RedirectTarget,
     pub status: RedirectStatus,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RedirectTarget {
     /// Redirects to the same URL with this scheme and port. `None` means the scheme's default port.
     Scheme { is_https: bool, port: Option<u16> },
@@ -33,7 +33,7 @@ pub enum RedirectTarget {
     Template(String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedirectStatus {
     /// 301 for GET, and 308 for other methods, so that clients do not switch to GET.
     Permanent,
@@ -47,7 +47,7 @@ pub enum RedirectStatus {
 /// The constants `TOO_LONG` and `NO_HOST` are special. They have an error status and an empty
 /// location, and mean that the request is refused instead of redirected. Call `refusal` to test for
 /// them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Redirection {
     pub status: u16,
     pub location: String,

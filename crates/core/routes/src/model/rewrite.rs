@@ -10,7 +10,7 @@ use tribune_balancer_core::matcher::path;
 use super::pattern::TooLong;
 use super::{Pattern, joined};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Rewrite {
     /// Removes the first of these prefixes that the path starts with, and reports the removed
     /// prefix in the header `X-Forwarded-Prefix`.
@@ -33,7 +33,7 @@ pub enum Rewrite {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rewritten {
     /// The new path, without the query. A rewrite never changes the query.
     pub path: String,
@@ -42,7 +42,7 @@ pub struct Rewritten {
 }
 
 /// Why a request's path cannot be passed on. The client gets the status 400.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum UnsafePath {
     #[error("an instance might read a segment of the path as \"..\"")]
     Climbs,

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
 
-use super::{Action, Condition, Redirect, RedirectTarget, Request, Step};
+use super::{Action, Condition, Effect, Problem, Redirect, RedirectTarget, Request, Step, Warning};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Route {
     pub origin: Origin,
     pub priority: Priority,
@@ -26,7 +26,7 @@ pub struct Route {
 }
 
 /// Where a route is declared.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Origin {
     /// An entry of the setting `routes`, counted from 0.
     Settings { position: usize },
@@ -42,7 +42,7 @@ pub enum Origin {
 
 /// Orders routes. Among the routes that match a request, the one with the smallest value wins.
 /// So an earlier variant beats a later one, and inside `Reverse` the larger number wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
     Settings {
         position: usize,
@@ -63,7 +63,7 @@ pub enum Priority {
 }
 
 /// The kind of traffic that a route handles: HTTP requests or whole TCP connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Transport {
     /// Plain HTTP requests, without TLS.
     Http,
@@ -79,7 +79,7 @@ pub enum Transport {
     TlsPassthrough,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TlsNeeds {
     /// True to refuse a client without a certificate from `client_ca_file`.
     pub needs_client_certificate: bool,
@@ -165,6 +165,49 @@ impl Route {
     /// True if the route cannot be served safely, and so answers every request with 503.
     pub fn is_closed(&self) -> bool {
         matches!(self.action, Action::Closed(_))
+    }
+
+    /// Orders the routes that match a request, and the smallest wins. After the priority, a route
+    /// for one protocol or some listeners comes before one for all. The rest only makes the order
+    /// the same on every balancer.
+    pub fn rank(&self) -> impl Ord {
+        // A plain TCP route takes every connection, so routes that test the server name come first.
+        let is_last =
+            self.transport == Transport::Tcp && !matches!(self.origin, Origin::Settings { .. });
+        let is_for_both_schemes = self.transport == Transport::HttpOrHttps;
+        (
+            is_last,
+            &self.priority,
+            (is_for_both_schemes, self.listeners.is_empty()),
+            &self.origin,
+            Reverse(self.transport),
+            &self.listeners,
+            &self.condition,
+        )
+    }
+
+    /// True if two routes treat a request alike.
+    pub fn does_the_same(&self, other: &Route) -> bool {
+        self.steps == other.steps
+            && self.action == other.action
+            && self.tls.needs_client_certificate == other.tls.needs_client_certificate
+    }
+
+    /// Returns the Fabio tag or the Traefik router that declares the route, or else "".
+    pub(crate) fn subject(&self) -> &str {
+        match &self.origin {
+            Origin::Fabio { prefix: name, .. } | Origin::Traefik { router: name, .. } => name,
+            Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => "",
+        }
+    }
+
+    pub(crate) fn warning(&self, problem: Problem, effect: Effect) -> Warning {
+        Warning {
+            service: self.origin.service().unwrap_or_default().to_owned(),
+            subject: self.subject().to_owned(),
+            problem,
+            effect,
+        }
     }
 }
 

@@ -16,7 +16,7 @@ const ITEM_BYTES: usize = 128;
 /// The memory of a cloned pattern. Clones share the compiled form, so only the handle is counted.
 const PATTERN_BYTES: usize = size_of::<Pattern>();
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Redirects the request. A request to which the redirect does not apply continues.
     Redirect(Redirect),
@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 /// A change to one header. The name is in lower case, and the value is valid in a header.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HeaderEdit {
     pub name: String,
     pub action: HeaderAction,
@@ -46,7 +46,7 @@ pub struct HeaderEdit {
     pub value: Secret,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HeaderAction {
     Set,
     /// Sets the header only if the client uses TLS, as `Strict-Transport-Security` requires.
@@ -56,7 +56,7 @@ pub enum HeaderAction {
 }
 
 /// A token bucket. A request that finds it empty gets 429.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RateLimit {
     /// The number of requests that are allowed in each `period`. `requests`, `period` and `burst`
     /// are never zero.
@@ -67,7 +67,7 @@ pub struct RateLimit {
 }
 
 /// Limits concurrency. Beyond the limit, an HTTP request gets 429, and a TCP connection is closed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct InFlightLimit {
     pub requests_max: u64,
     pub per: LimitKey,
@@ -75,7 +75,7 @@ pub struct InFlightLimit {
 
 /// How requests are grouped for a limit. Each client, host or header value has its own limit,
 /// while `Route` applies one limit to all requests of the route.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LimitKey {
     Client,
     Host,
@@ -84,7 +84,7 @@ pub enum LimitKey {
     Route,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BasicAuth {
     pub realm: String,
     pub users: Vec<User>,
@@ -98,7 +98,7 @@ pub struct BasicAuth {
     pub user_header: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct User {
     pub name: String,
     pub hash: Secret,
@@ -106,7 +106,7 @@ pub struct User {
 
 /// Asks an authentication server whether to admit each request. Unless the server responds with
 /// 2xx, its response is sent to the client.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ForwardAuth {
     pub server: AuthServer,
     /// The request headers that are sent to the authentication server, with names in lower case. An
@@ -121,7 +121,7 @@ pub struct ForwardAuth {
     pub skips_verify: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AuthServer {
     /// The `http://` or `https://` URL of the server that decides whether a request is
     /// authenticated. A service's tags may name only URLs that the load balancer's setting
@@ -134,7 +134,7 @@ pub enum AuthServer {
 }
 
 /// A string whose `Debug` output is hidden, so that it cannot leak into logs.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Secret(String);
 
 impl Step {
@@ -148,6 +148,15 @@ impl Step {
                 | Step::RequestHeaders(_)
                 | Step::ResponseHeaders(_)
         )
+    }
+
+    pub fn is_login(&self) -> bool {
+        matches!(self, Step::BasicAuth(_) | Step::ForwardAuth(_))
+    }
+
+    /// True if this step decides who may send requests, as opposed to how many or how large.
+    pub fn restricts_access(&self) -> bool {
+        self.is_login() || matches!(self, Step::Allow(_) | Step::Deny(_))
     }
 
     /// True if the step is an allow list or a deny list that refuses this client address.

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Warning {
     /// The service whose tags cause the warning. Empty if the warning is about one of the
     /// balancer's settings, whose name is then in `subject`.
@@ -17,7 +17,7 @@ pub struct Warning {
     pub effect: Effect,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Problem {
     #[error("the option {0:?} is unknown, so correct or remove it")]
     UnknownOption(String),
@@ -71,6 +71,16 @@ pub enum Problem {
     #[error("the instances of the service declare it in different ways")]
     Disagreement,
     #[error(
+        "newer instances ask for another login, or for too many other protections, so they get \
+         all of its requests"
+    )]
+    IncompatibleProtections,
+    #[error(
+        "only instances with protections of their own define its Traefik service, so it has no \
+         instance; define that service next to the router"
+    )]
+    ProtectedTarget,
+    #[error(
         "it has no tls, so over HTTPS it comes after the routers with tls, unless it protects \
          more; add tls or entryPoints"
     )]
@@ -99,7 +109,7 @@ pub enum Problem {
 }
 
 /// What the load balancer does with a route whose service tags have caused a warning.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
     /// The route still serves requests. It may ignore an option or behave differently than its tags
     /// ask, as the warning's message explains.

@@ -335,6 +335,7 @@ impl RouteReader<'_> {
                 .choice("proxy_protocol", &versions)?
                 .or(inherited.proxy_protocol),
             is_mesh: block.optional("mesh")?.unwrap_or(inherited.is_mesh),
+            protection: None,
         };
         if backend.is_mesh && self.settings.mesh_service.is_none() {
             return Err(block.error(

@@ -10,7 +10,6 @@ use tribune_balancer_core::matcher::host;
 use tribune_sorted::SortedSet;
 
 use super::https_hosts::EVERY_NAME;
-use super::merge::warning;
 use super::{Entry, Table};
 use crate::model::{Condition, Connection, Effect, Problem, Request, Route, Step, Warning};
 use crate::settings::Listener;
@@ -46,7 +45,7 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
         }
         if route.transport.is_tcp() {
             tcp_entries.push(entry);
-        } else if is_protected(route) && !entry.precedence.is_unplaced {
+        } else if is_protected(route) && !entry.standing.is_unplaced {
             protected.add(route);
         }
     }
@@ -59,7 +58,7 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
         for name in protected.shared_with(&tcp.route, service) {
             if !table.yields_to_requests(tcp, &handshake(&listener.name, &name)) {
                 let problem = Problem::BypassesProtection(name);
-                warnings.push(warning(&tcp.route, problem, Effect::Served));
+                warnings.push(tcp.route.warning(problem, Effect::Served));
             }
         }
     }

@@ -4,7 +4,6 @@
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
-use super::merge::warning;
 use crate::model::{Action, Effect, Forward, Origin, Problem, Route, Warning};
 
 /// One for each route whose cookie an earlier one sets for other instances.
@@ -42,7 +41,7 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
         if let Some(other) = known.copied().find(is_apart) {
             let name = cookie.name.clone();
             let other = other.origin.to_string();
-            let mut found = warning(route, Problem::SharedCookie { name, other }, Effect::Served);
+            let mut found = route.warning(Problem::SharedCookie { name, other }, Effect::Served);
             if let Origin::Settings { position } = route.origin {
                 found.subject = format!("routes[{position}]");
             }

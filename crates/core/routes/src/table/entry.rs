@@ -2,22 +2,21 @@
 //! proxy can keep counters and compiled state on it.
 
 use std::any::Any;
-use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::CollectOrdered as _;
 
-use super::yielding::Precedence;
-use crate::model::{Origin, Route, Transport};
+use super::conflicts::{Candidate, Standing, TlsFirst};
+use crate::model::Route;
 use crate::settings::{Listener, Settings};
 
 #[derive(Debug)]
 pub struct Entry {
     pub id: RouteId,
     pub route: Route,
-    pub(crate) precedence: Precedence,
+    pub(crate) standing: Standing,
     pub(super) tls_hosts: Vec<TlsHost>,
     state: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -45,17 +44,15 @@ impl TlsHost {
 }
 
 impl Entry {
-    pub(super) fn new(
-        id: RouteId,
-        route: Route,
-        precedence: Precedence,
-        settings: &Settings,
-    ) -> Entry {
+    pub(super) fn new(id: RouteId, candidate: Candidate, settings: &Settings) -> Entry {
+        let Candidate {
+            route, standing, ..
+        } = candidate;
         let tls_hosts = tls_hosts(&route, settings);
         Entry {
             id,
             route,
-            precedence,
+            standing,
             tls_hosts,
             state: OnceLock::new(),
         }
@@ -72,36 +69,17 @@ impl Entry {
 
     /// True if no healthy instance declares the route.
     pub fn is_down(&self) -> bool {
-        self.precedence.is_down
+        self.standing.is_down
     }
 
-    /// The smallest wins. After the priority, a route for one protocol or some listeners comes
-    /// before one for all, and the rest only makes the order the same on every balancer.
+    /// Orders the entries of a table. See [`Route::rank`].
     pub fn rank(&self) -> impl Ord {
-        let Route {
-            origin,
-            priority,
-            listeners,
-            transport,
-            condition,
-            ..
-        } = &self.route;
-        // It takes every connection, so routes that look at the server name come first.
-        let is_last = *transport == Transport::Tcp && !matches!(origin, Origin::Settings { .. });
-        let breadth = (*transport == Transport::HttpOrHttps, listeners.is_empty());
-        (
-            is_last,
-            priority,
-            breadth,
-            origin,
-            Reverse(transport),
-            listeners,
-            condition,
-        )
+        let tls_first_id = self.standing.tls_first.as_ref().map(TlsFirst::id);
+        (self.route.rank(), tls_first_id)
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
-        (&self.route, &self.precedence) == (&other.route, &other.precedence)
+        (&self.route, &self.standing) == (&other.route, &other.standing)
             && self.tls_hosts == other.tls_hosts
     }
 }

@@ -6,12 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use tribune_ordering::CollectOrdered as _;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::claims;
-use super::merge::{Candidate, subject};
-use super::yielding::whole_hosts;
+use super::conflicts::Candidate;
 use crate::model::{Action, Declarations, Effect, Problem, Route, Warning};
 use crate::settings::TagSettings;
 
@@ -59,10 +58,15 @@ pub(super) fn leave_out(
     oldest_first: &[(usize, &Assessment)],
 ) -> SortedMap<usize, Vec<Warning>> {
     let mut left_out = harmful_to_earlier(service, oldest_first);
-    let mut newest_first = oldest_first.to_vec();
-    newest_first.reverse();
-    newest_first.retain(|(position, _)| !left_out.contains_key(position));
-    left_out.extend(harmful_to_earlier(service, &newest_first));
+
+    // No version may hurt a newer one either, or one with fewer faults.
+    let mut others = oldest_first.to_vec();
+    others.reverse();
+    others.retain(|(position, _)| !left_out.contains_key(position));
+    left_out.extend(harmful_to_earlier(service, &others));
+    others.retain(|(position, _)| !left_out.contains_key(position));
+    others.order_by_key(|(_, version)| version.faults.len());
+    left_out.extend(harmful_to_earlier(service, &others));
     left_out
 }
 
@@ -126,8 +130,13 @@ impl Assessment {
         assessment
     }
 
-    pub fn add_route(&mut self, Candidate { route, precedence }: &Candidate) {
-        let subject = Subject::Route(subject(route).to_owned());
+    pub fn add_route(
+        &mut self,
+        Candidate {
+            route, standing, ..
+        }: &Candidate,
+    ) {
+        let subject = Subject::Route(route.subject().to_owned());
         let hosts = Hosts::of(route);
         if let Action::Closed(problem) = &route.action {
             // The unknown option may be a misspelling of the rule.
@@ -139,7 +148,7 @@ impl Assessment {
             let fault = Fault {
                 subject,
                 hosts,
-                is_unplaced: precedence.is_unplaced,
+                is_unplaced: standing.is_unplaced,
             };
             self.faults.insert(fault, problem.clone());
             return;
@@ -153,7 +162,7 @@ impl Assessment {
 
     /// Adds a route for which the operator allows no host or no listener.
     pub fn add_refused_route(&mut self, route: &Route, problem: Problem) {
-        self.add_name(Subject::Route(subject(route).to_owned()), Err(problem));
+        self.add_name(Subject::Route(route.subject().to_owned()), Err(problem));
     }
 
     fn add_name(&mut self, subject: Subject, usability: Result<(), Problem>) {
@@ -231,7 +240,7 @@ impl Hosts {
     }
 
     fn of(route: &Route) -> Hosts {
-        match whole_hosts(&route.condition) {
+        match route.condition.exact_hosts() {
             Some(names) => Hosts::Named(names.into_iter().map(str::to_owned).collect_set()),
             None => Hosts::Any,
         }

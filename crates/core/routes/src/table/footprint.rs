@@ -8,7 +8,7 @@ use crate::model::{
 };
 
 /// Leaves out the compiled regular expressions, which the instances of a service share.
-pub(super) fn of_declarations(declarations: &Declarations, backends: &[BackendKey]) -> usize {
+pub(super) fn of_declarations(declarations: &Declarations) -> usize {
     let Declarations {
         routes,
         middlewares,
@@ -25,7 +25,8 @@ pub(super) fn of_declarations(declarations: &Declarations, backends: &[BackendKe
         bytes += of_text(name) + of_action(action);
     }
     bytes += declarations.warnings.iter().map(of_warning).sum::<usize>();
-    DECLARATION_COPIES * bytes + backends.iter().map(of_backend).sum::<usize>()
+    let backends = declarations.backends().into_iter();
+    DECLARATION_COPIES * bytes + backends.map(of_backend).sum::<usize>()
 }
 
 /// Leaves out the steps, which are charged while the route is put together.
@@ -39,6 +40,12 @@ pub(super) fn of_route(route: &Route) -> usize {
     let host_count = route.condition.named_hosts().len() + route.tls.domains.len();
     let key_count = index::key_count(&route.condition) + host_count * (2 + route.listeners.len());
     ROUTE_BYTES + ROUTE_COPIES * copy_bytes + counter_bytes + key_count * MAP_ENTRY_BYTES
+}
+
+/// Estimates the bytes of one more copy of a route, including its steps.
+pub(super) fn of_copy(route: &Route) -> usize {
+    let steps_bytes: usize = route.steps.iter().map(of_step).sum();
+    (of_route(route) + steps_bytes) / ROUTE_COPIES
 }
 
 /// Estimates the bytes that one use of a step in a route needs.

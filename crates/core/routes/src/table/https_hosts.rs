@@ -9,7 +9,6 @@ use tribune_balancer_core::matcher::host;
 
 use super::Entry;
 use super::maps::ArcMap;
-use super::merge::warning;
 use super::usage::add;
 use crate::model::{Condition, Effect, Origin, Problem, Route, Step, Transport, Warning};
 use crate::settings::Settings;
@@ -73,8 +72,7 @@ impl HttpsHosts {
                     .iter()
                     .find(|name| self.is_reserved_for_http(route, &listener.name, name))
             })?;
-        Some(warning(
-            route,
+        Some(route.warning(
             Problem::HostOfHttpRouter((*lost).to_owned()),
             Effect::Served,
         ))
@@ -85,15 +83,15 @@ impl HttpsHosts {
 /// not show that setting, so such a router reserves its hosts if it protects them.
 fn reserves_its_hosts(
     Entry {
-        route, precedence, ..
+        route, standing, ..
     }: &Entry,
 ) -> bool {
     let is_router = matches!(route.origin, Origin::Traefik { .. }) && !route.transport.is_tcp();
-    if !is_router || precedence.is_unplaced {
+    if !is_router || standing.is_unplaced {
         return false;
     }
     let protects = route.is_closed() || route.steps.iter().any(Step::protects);
-    protects || (route.transport == Transport::Https && !precedence.is_down)
+    protects || (route.transport == Transport::Https && !standing.is_down)
 }
 
 fn written_hosts(route: &Route) -> Vec<&str> {

@@ -4,23 +4,20 @@
 
 mod bypasses;
 mod claims;
+mod conflicts;
 mod cookies;
 mod entry;
 mod faults;
 mod footprint;
-mod guards;
 mod https_hosts;
 mod index;
 mod maps;
 mod memory;
-mod merge;
 mod names;
 mod resolve;
 mod service;
 mod summary;
 mod usage;
-mod versions;
-mod yielding;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -29,19 +26,18 @@ use std::sync::{Arc, OnceLock};
 use tribune_balancer_core::matcher::{host, path};
 use tribune_sorted::{SortedMap, SortedSet};
 
+use self::conflicts::{Candidate, MatchKey};
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 pub use self::index::Index;
 pub use self::maps::FixedHashMap;
 use self::maps::{ArcMap, OrdMap};
 use self::memory::Demands;
-use self::merge::{Candidate, Choice, Group, MatchKey};
 use self::names::Names;
 use self::resolve::{Inputs, Resolved, WithdrawnVersions};
 pub use self::service::Registration;
 use self::service::Service;
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
-use self::yielding::Precedence;
 use crate::model::{
     BackendKey, Connection, Origin, Redirect, Request, Route, Step, Warning, challenge_token,
 };
@@ -66,6 +62,17 @@ pub struct Table {
     summary: Arc<OnceLock<Summary>>,
     last_id: u64,
 }
+
+/// The services that declare routes for exactly the same requests, and their merged route.
+#[derive(Clone, Default)]
+struct Group {
+    services: Arc<BTreeSet<String>>,
+    entry: Option<Arc<Entry>>,
+    warnings: Arc<SortedSet<Warning>>,
+}
+
+/// The route for one spelling of a path. Two routes that do the same count as equal.
+struct Choice<'a>(Option<&'a Arc<Entry>>);
 
 /// What one change of a table has done. A route that changes is removed and added.
 #[derive(Clone, Debug, Default)]
@@ -157,7 +164,7 @@ impl Table {
                 None => {
                     self.last_id += 1;
                     let id = RouteId(self.last_id);
-                    let new = Entry::new(id, route, Precedence::default(), &self.settings);
+                    let new = Entry::new(id, Candidate::new(route), &self.settings);
                     let new = Arc::new(new);
                     changes.routes_added.push(new.clone());
                     new
@@ -199,7 +206,7 @@ impl Table {
     pub fn lookup(&self, request: &Request<'_>) -> Result<Found<'_>, LookupError> {
         let find = |path: &str| {
             let request = Request { path, ..*request };
-            Choice(yielding::find(&self.http, &request, |entry| {
+            Choice(conflicts::find(&self.http, &request, |entry| {
                 entry.route.matches(&request)
             }))
         };
@@ -248,7 +255,7 @@ impl Table {
                 && !(has_plain_route && is_unplaced_tls(&entry.route))
                 && (listener.is_tcp || !self.yields_to_requests(entry, &request))
         };
-        yielding::find(&self.tcp, &request, takes)
+        conflicts::find(&self.tcp, &request, takes)
     }
 
     /// True if a TCP route on this listener waits for the client to start with TLS.
@@ -265,7 +272,7 @@ impl Table {
     /// left out, or if the table does not know it.
     pub fn declared_backends(&self, service: &str, tags: &[String]) -> &[BackendKey] {
         match (self.services.get(service), self.resolved.get(service)) {
-            (Some(service), Some(resolved)) => service.backends(tags, &resolved.left_out),
+            (Some(service), Some(resolved)) => resolved.backends(service, tags),
             _ => &[],
         }
     }
@@ -276,13 +283,6 @@ impl Table {
             (Some(service), Some(resolved)) => resolved.left_out_tags(service),
             _ => SortedMap::new(),
         }
-    }
-
-    /// True if only unhealthy instances of the service declare what these tags declare.
-    pub fn is_down(&self, service: &str, tags: &[String]) -> bool {
-        self.services
-            .get(service)
-            .is_some_and(|service| service.is_down(tags))
     }
 
     pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
@@ -568,18 +568,15 @@ impl Table {
         let Some(mut group) = self.groups.remove(&key) else {
             return;
         };
-        let mut routes: Vec<&Candidate> = Vec::new();
-        for name in group.services.iter() {
-            let resolved = self.resolved.get(name.as_str());
-            if let Some(candidates) = resolved.and_then(|resolved| resolved.routes.get(&key)) {
-                routes.extend(candidates);
-            }
-        }
-        let Some((Candidate { route, precedence }, warnings)) = merge::merge(&routes) else {
+        let routes: Vec<&Candidate> = (group.services.iter())
+            .filter_map(|name| self.resolved.get(name.as_str())?.routes.get(&key))
+            .collect();
+        let mut warnings = SortedSet::new();
+        let Some(merged) = conflicts::merge_services(&routes, &mut warnings) else {
             changes.routes_removed.extend(group.entry);
             return;
         };
-        let new = Entry::new(RouteId(self.last_id + 1), route, precedence, &self.settings);
+        let new = Entry::new(RouteId(self.last_id + 1), merged, &self.settings);
         if !group.entry.as_ref().is_some_and(|old| old.is_like(&new)) {
             self.last_id += 1;
             let new = Arc::new(new);
@@ -597,6 +594,15 @@ impl Table {
             Origin::Listener { .. } => None,
             _ if entry.route.transport.is_tcp() => Some(&mut self.tcp),
             _ => Some(&mut self.http),
+        }
+    }
+}
+
+impl PartialEq for Choice<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self.0, other.0) {
+            (Some(one), Some(other)) => one.id == other.id || one.route.does_the_same(&other.route),
+            (one, other) => one.is_none() && other.is_none(),
         }
     }
 }

@@ -7,25 +7,24 @@ use std::sync::Arc;
 use tribune_ordering::Order as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
+use super::conflicts::{self, Candidate, MatchKey, ProtectionProfile, VersionRoutes};
 use super::faults::{self, Assessment};
 use super::memory::Budget;
-use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Suppliers, Undefined};
 use super::service::Service;
-use super::versions::settle;
-use super::yielding::{Precedence, TlsRouters};
 use super::{claims, footprint};
 use crate::model::{
-    Action, Declarations, DeclaredRoute, Effect, Middleware, Origin, Part, Problem, Reference,
-    Route, Step, Target, Warning,
+    Action, BackendKey, Declarations, DeclaredRoute, Effect, Middleware, Part, Problem,
+    ProtectionId, Reference, Route, Step, Target, Warning,
 };
 use crate::settings::{Settings, likely_mistakes};
 
 /// The routes of one service, before they are merged with other services' routes.
 #[derive(Default)]
 pub(super) struct Resolved {
-    /// For each key, the latest instance's routes come first. All are healthy, or none is.
-    pub routes: SortedMap<Arc<MatchKey>, Vec<Candidate>>,
+    pub routes: SortedMap<Arc<MatchKey>, Candidate>,
+    /// The backends of each version that is not left out, by its position.
+    backends: SortedMap<usize, Vec<BackendKey>>,
     pub warnings: SortedSet<Warning>,
     /// The names that it has looked for in other services.
     pub foreign_names: SortedSet<Name>,
@@ -59,21 +58,25 @@ pub(super) struct WithdrawnVersions {
 }
 
 /// The versions of a service that are not left out, by their positions.
-struct StayingVersions<'a> {
-    deciding: SortedMap<usize, ResolvedVersion<'a>>,
-    unhealthy: SortedMap<usize, ResolvedVersion<'a>>,
+struct StayingVersions {
+    deciding: SortedMap<usize, ResolvedVersion>,
+    unhealthy: SortedMap<usize, ResolvedVersion>,
     /// True if no healthy version has a route. The unhealthy versions then decide too.
     is_down: bool,
 }
 
 /// The routes of one version of a service, before its versions are merged.
-struct ResolvedVersion<'a> {
-    declarations: &'a Declarations,
-    routes: Vec<Route>,
+struct ResolvedVersion {
+    own: VersionRoutes,
+    backends: Vec<BackendKey>,
+    warnings: SortedSet<Warning>,
     assessment: Assessment,
+    /// True even if the operator's rules refuse all of these routes.
+    declares_routes: bool,
 }
 
 struct Resolver<'a> {
+    service_name: &'a str,
     /// The latest usable definition of each of the service's own names.
     middlewares: SortedMap<&'a str, &'a Middleware>,
     services: SortedMap<&'a str, &'a Action>,
@@ -84,15 +87,6 @@ struct Resolver<'a> {
     /// Of the current route.
     parts_left: usize,
     budget: Budget,
-    /// The guards in the versions of each router so far.
-    guards: SortedMap<Origin, RouterGuards>,
-}
-
-/// Each version of a router may get a copy of another version's guards.
-#[derive(Default)]
-struct RouterGuards {
-    version_count: usize,
-    largest_bytes: usize,
 }
 
 impl WithdrawnVersions {
@@ -128,24 +122,21 @@ impl Resolved {
             .warnings
             .extend(likely_mistakes::warnings(settings));
         for route in &settings.routes {
-            resolved.add(Candidate {
-                route: route.clone(),
-                precedence: Precedence::default(),
-            });
+            let candidate = Candidate::new(route.clone());
+            resolved.routes.insert(Arc::new(candidate.key()), candidate);
         }
         resolved
     }
 
     pub fn of_service(inputs: Inputs<'_>, withdrawn: &WithdrawnVersions) -> Resolved {
-        let settings = inputs.settings;
         let resolver = Resolver::new(inputs, Suppliers::Staying, &withdrawn.positions);
         let mut resolved = Resolved::default();
         let staying = resolved.choose_versions(inputs, resolver);
-        for version in staying.unhealthy.into_values() {
-            resolved.add_warnings_of(version, settings);
+        for (position, version) in staying.unhealthy {
+            resolved.add_unhealthy_version(position, version);
         }
-        resolved.add_versions(staying.deciding, staying.is_down, settings);
-        resolved.mark_plain_routers(settings);
+        resolved.add_deciding_versions(staying.deciding, staying.is_down);
+        resolved.warn_about_protected_targets(inputs.name);
 
         // The withdrawn versions are found again when one of these names or the allowance changes.
         resolved
@@ -158,9 +149,17 @@ impl Resolved {
     /// True if the table has nothing to remember about the service.
     pub fn is_empty(&self) -> bool {
         self.routes.is_empty()
+            && self.backends.values().all(Vec::is_empty)
             && self.warnings.is_empty()
             && self.foreign_names.is_empty()
             && self.demand_bytes == 0
+    }
+
+    /// Returns the backends that an instance with these tags belongs to.
+    pub fn backends(&self, service: &Service, tags: &[String]) -> &[BackendKey] {
+        let position = service.position_of(tags);
+        let backends = position.and_then(|position| self.backends.get(&position));
+        backends.map_or(&[], Vec::as_slice)
     }
 
     /// The sets of tags that are left out, each with the warnings that say why.
@@ -189,12 +188,12 @@ impl Resolved {
         &mut self,
         inputs: Inputs<'a>,
         resolver: Resolver<'a>,
-    ) -> StayingVersions<'a> {
+    ) -> StayingVersions {
         let service = inputs.service;
         let versions = self.resolve_within_budget(inputs, resolver);
         let has_healthy_route = versions
             .iter()
-            .any(|(position, version)| service.is_healthy(*position) && !version.routes.is_empty());
+            .any(|(position, version)| service.is_healthy(*position) && version.declares_routes);
         let is_down = !has_healthy_route;
         let (mut deciding, unhealthy): (SortedMap<_, _>, SortedMap<_, _>) = versions
             .into_iter()
@@ -225,7 +224,7 @@ impl Resolved {
         &mut self,
         inputs: Inputs<'a>,
         mut resolver: Resolver<'a>,
-    ) -> SortedMap<usize, ResolvedVersion<'a>> {
+    ) -> SortedMap<usize, ResolvedVersion> {
         let mut versions = SortedMap::new();
         for (position, declarations) in inputs.service.in_memory_order() {
             let outcome = resolver.version(declarations);
@@ -253,77 +252,44 @@ impl Resolved {
         versions
     }
 
-    /// Adds only the warnings of a version whose routes do not count.
-    fn add_warnings_of(&mut self, version: ResolvedVersion<'_>, settings: &Settings) {
-        self.warnings
-            .extend(version.declarations.warnings.iter().cloned());
-        for route in version.routes {
-            admit(route, Effect::Dropped, settings, &mut self.warnings);
+    /// Adds a version whose routes do not count, because another version is healthy.
+    fn add_unhealthy_version(&mut self, position: usize, version: ResolvedVersion) {
+        self.backends.insert(position, version.backends);
+        for mut warning in version.warnings {
+            if warning.effect == Effect::Closed {
+                warning.effect = Effect::Dropped;
+            }
+            self.warnings.insert(warning);
         }
     }
 
     /// The versions are keyed by their positions in the service.
-    fn add_versions(
+    fn add_deciding_versions(
         &mut self,
-        versions: SortedMap<usize, ResolvedVersion<'_>>,
+        versions: SortedMap<usize, ResolvedVersion>,
         is_down: bool,
-        settings: &Settings,
     ) {
-        let mut declared = Vec::new();
-        for (
-            position,
-            ResolvedVersion {
-                declarations,
-                routes,
-                ..
-            },
-        ) in versions
-        {
-            self.warnings.extend(declarations.warnings.iter().cloned());
-            declared.extend(routes.into_iter().map(|route| (position, route)));
+        let mut newest_first = Vec::new();
+        for (position, version) in versions {
+            self.backends.insert(position, version.backends);
+            self.warnings.extend(version.warnings);
+            newest_first.push(version.own);
         }
-        for route in settle(declared, is_down, &mut self.warnings) {
-            if let Some(Candidate { route, precedence }) =
-                admit(route, Effect::Closed, settings, &mut self.warnings)
-            {
-                self.add(Candidate {
-                    route,
-                    precedence: Precedence {
-                        is_down,
-                        ..precedence
-                    },
-                });
-            }
+        for (key, mut candidate) in conflicts::merge_versions(newest_first, &mut self.warnings) {
+            candidate.standing.is_down = is_down;
+            self.routes.insert(Arc::new(key), candidate);
         }
     }
 
-    fn mark_plain_routers(&mut self, settings: &Settings) {
-        let mut secure = TlsRouters::default();
-        for candidates in self.routes.values() {
-            for own in candidates {
-                secure.add(&own.route);
+    /// Finds the routers that borrow a Traefik service from another version, but may not reach it.
+    fn warn_about_protected_targets(&mut self, service: &str) {
+        let declared: SortedSet<&BackendKey> = self.backends.values().flatten().collect();
+        for Candidate { route, .. } in self.routes.values() {
+            let mut own = route.action.backends().filter(|key| key.service == service);
+            if own.any(|key| !declared.contains(key)) {
+                self.warnings
+                    .insert(route.warning(Problem::ProtectedTarget, Effect::Closed));
             }
-        }
-        for candidates in self.routes.values_mut() {
-            for Candidate { route, precedence } in candidates {
-                if secure.are_hidden_by(route, settings) {
-                    precedence.hides_tls_router = true;
-                    self.warnings
-                        .insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
-                }
-            }
-        }
-    }
-
-    fn add(&mut self, candidate: Candidate) {
-        let key = Arc::new(MatchKey::of(&candidate.route));
-        // Most keys have only one route.
-        let routes = self
-            .routes
-            .entry(key)
-            .or_insert_with(|| Vec::with_capacity(1));
-        if routes.last() != Some(&candidate) {
-            routes.push(candidate);
         }
     }
 }
@@ -332,13 +298,14 @@ impl<'a> Resolver<'a> {
     /// The service's own versions at the positions in `left_out` supply no definitions.
     fn new(inputs: Inputs<'a>, suppliers: Suppliers, left_out: &BTreeSet<usize>) -> Resolver<'a> {
         let Inputs {
+            name,
             service,
             settings,
             names,
             allowance_bytes,
-            ..
         } = inputs;
         Resolver {
+            service_name: name,
             middlewares: service.middlewares(left_out, &settings.tags),
             services: service.traefik_services(left_out),
             settings,
@@ -347,56 +314,68 @@ impl<'a> Resolver<'a> {
             foreign_names: SortedSet::new(),
             parts_left: 0,
             budget: Budget::new(allowance_bytes),
-            guards: SortedMap::new(),
         }
     }
 
     /// Fails if the routes do not fit into the budget. A version is never admitted in part, since
     /// the routes that are missing might protect the others.
-    fn version(&mut self, declarations: &'a Declarations) -> Result<ResolvedVersion<'a>, Problem> {
+    fn version(&mut self, declarations: &'a Declarations) -> Result<ResolvedVersion, Problem> {
         let mut assessment = Assessment::of_definitions(declarations, &self.settings.tags);
+        let mut warnings: SortedSet<Warning> = declarations.warnings.iter().cloned().collect();
         let mut routes = Vec::new();
         for declared in &declarations.routes {
             let route = self.route(declared, declarations);
-            // This copy is only measured and assessed. The route itself is admitted later, after it
-            // has been merged with the other versions.
-            let mut warnings = SortedSet::new();
-            let admitted = admit(route.clone(), Effect::Closed, self.settings, &mut warnings);
+            let mut route_warnings = SortedSet::new();
+            let admitted = admit(route.clone(), self.settings, &mut route_warnings);
             let confined = admitted
                 .as_ref()
                 .map_or(&route, |candidate| &candidate.route);
             self.budget.charge(footprint::of_route(confined))?;
             self.budget
-                .charge(warnings.iter().map(footprint::of_warning).sum())?;
-            self.charge_inherited_guards(&route)?;
-            if let Some(candidate) = &admitted {
-                assessment.add_route(candidate);
-            } else if let Some(refusal) = warnings.into_iter().next() {
-                assessment.add_refused_route(&route, refusal.problem);
+                .charge(route_warnings.iter().map(footprint::of_warning).sum())?;
+            if let Some(candidate) = admitted {
+                assessment.add_route(&candidate);
+                routes.push(candidate);
+            } else if let Some(refusal) = route_warnings.first() {
+                assessment.add_refused_route(&route, refusal.problem.clone());
             }
-            routes.push(route);
+            warnings.extend(route_warnings);
+        }
+
+        let keeps_copy = conflicts::prefer_tls_routers(&mut routes, self.settings, &mut warnings);
+        if keeps_copy {
+            for Candidate { route, .. } in &routes {
+                self.budget.charge(footprint::of_copy(route))?;
+            }
+        }
+        let profile = ProtectionProfile::of(&routes, declarations.has_unreadable_route());
+        for Candidate { route, .. } in &mut routes {
+            limit_backends(&mut route.action, self.service_name, profile.id);
         }
         Ok(ResolvedVersion {
-            declarations,
-            routes,
+            own: VersionRoutes { routes, profile },
+            backends: self.backends(declarations, profile.id),
+            warnings,
             assessment,
+            declares_routes: !declarations.routes.is_empty(),
         })
     }
 
-    /// Charges for the case that every version of a router gets the largest guards of any.
-    fn charge_inherited_guards(&mut self, route: &Route) -> Result<(), Problem> {
-        let own_guards = route.steps.iter().filter(|step| step.protects());
-        let own_bytes: usize = own_guards.map(footprint::of_step).sum();
-        let guards = self.guards.entry(route.origin.clone()).or_default();
-        let largest_bytes = guards.largest_bytes.max(own_bytes);
-        let growth_of_earlier_versions =
-            guards.version_count * (largest_bytes - guards.largest_bytes);
-        let growth_of_this_version = largest_bytes - own_bytes;
-        self.budget
-            .charge(growth_of_earlier_versions + growth_of_this_version)?;
-        guards.version_count += 1;
-        guards.largest_bytes = largest_bytes;
-        Ok(())
+    /// Returns the backends that the instances of a version belong to.
+    fn backends(&self, declarations: &Declarations, id: ProtectionId) -> Vec<BackendKey> {
+        let is_shared = self.settings.tags.shares_services(self.service_name);
+        let mut backends = Vec::new();
+        for key in declarations.backends() {
+            backends.push(BackendKey {
+                protection: Some(id),
+                ..key.clone()
+            });
+            // The operator lets the routers of other services reach all of these instances.
+            if is_shared {
+                backends.push(key.clone());
+            }
+        }
+        backends
     }
 
     fn route(&mut self, declared: &'a DeclaredRoute, own: &'a Declarations) -> Route {
@@ -481,8 +460,13 @@ impl<'a> Resolver<'a> {
     }
 
     fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
-        if let Some(action) = own.services.get(name).or(self.services.get(name).copied()) {
+        if let Some(action) = own.services.get(name) {
             return Ok(action.clone());
+        }
+        if let Some(of_other_version) = self.services.get(name).copied() {
+            let mut action = of_other_version.clone();
+            limit_backends(&mut action, self.service_name, ProtectionId::UNPROTECTED);
+            return Ok(action);
         }
         match self.foreign(Name::Service(name.to_owned())) {
             Ok(Definition::Service(action)) => Ok(action.clone()),
@@ -501,11 +485,22 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// None if the operator's rules refuse the route. `if_closed` is the effect in the warning about a
-/// closed one.
+/// Limits an action's backends in `service` to the instances with these protections, unless they
+/// are limited already.
+fn limit_backends(action: &mut Action, service: &str, id: ProtectionId) {
+    let Action::Forward(forward) = action else {
+        return;
+    };
+    for split in &mut forward.splits {
+        if split.backend.service == service {
+            split.backend.protection.get_or_insert(id);
+        }
+    }
+}
+
+/// Applies the operator's rules to a route. Returns `None` if they refuse it.
 fn admit(
     mut route: Route,
-    if_closed: Effect,
     settings: &Settings,
     warnings: &mut SortedSet<Warning>,
 ) -> Option<Candidate> {
@@ -519,24 +514,20 @@ fn admit(
     warnings.extend(
         problems
             .into_iter()
-            .map(|problem| warning(&route, problem, effect)),
+            .map(|problem| route.warning(problem, effect)),
     );
     if !is_admitted {
         return None;
     }
     let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
     if let Err(problem) = claims::check_route(&route, settings) {
-        warnings.insert(warning(&route, problem.clone(), if_closed));
+        warnings.insert(route.warning(problem.clone(), Effect::Closed));
         route.steps = Vec::new();
         route.action = Action::Closed(problem);
     }
-    Some(Candidate {
-        route,
-        precedence: Precedence {
-            is_unplaced,
-            ..Precedence::default()
-        },
-    })
+    let mut candidate = Candidate::new(route);
+    candidate.standing.is_unplaced = is_unplaced;
+    Some(candidate)
 }
 
 /// Including the parts of all chains. It also ends a chain that contains itself.

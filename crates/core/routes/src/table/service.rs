@@ -8,11 +8,10 @@ use std::sync::Arc;
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
+use super::conflicts::fingerprint;
 use super::memory::Budget;
 use super::{claims, footprint};
-use crate::model::{
-    Action, BackendKey, Condition, Declarations, Middleware, Origin, Part, Pattern, Problem, Target,
-};
+use crate::model::{Action, Declarations, Middleware, Pattern, Problem};
 use crate::settings::{Settings, TagSettings};
 use crate::tags::{self, PatternBudget};
 
@@ -64,15 +63,11 @@ struct ReadSet<'a> {
 
 #[derive(PartialEq, Eq)]
 struct Version {
+    fingerprint: u64,
     declarations: Declarations,
-    /// Sorted, and without duplicates.
-    backends: Vec<BackendKey>,
-    /// The memory of the two other fields, without the regular expressions.
+    /// The memory of the declarations and their backends, without the regular expressions.
     bytes: usize,
 }
-
-/// Equal versions have the same outline.
-type Outline = (Vec<BackendKey>, Vec<(Origin, Condition)>);
 
 /// Reads the sets of tags of one service for as long as they fit into its memory.
 struct VersionReader<'a> {
@@ -80,8 +75,9 @@ struct VersionReader<'a> {
     settings: &'a Settings,
     old: Option<&'a Service>,
     budget: Budget,
-    /// Each instance may have tags of its own, so a version is compared with only a few others.
-    by_outline: SortedMap<Outline, Vec<NumberedVersion>>,
+    /// Each instance may have tags of its own, so a version is compared only with those that have
+    /// its fingerprint.
+    by_fingerprint: SortedMap<u64, Vec<NumberedVersion>>,
     version_count: usize,
     /// The regular expressions of the versions so far.
     patterns: BTreeSet<Pattern>,
@@ -155,21 +151,6 @@ impl Service {
 
     pub fn is_gone(&self) -> bool {
         self.by_tags.is_empty()
-    }
-
-    /// True if no healthy instance declares the same, with these tags or with others.
-    pub fn is_down(&self, tags: &[String]) -> bool {
-        self.position_of(tags)
-            .is_some_and(|position| !self.is_healthy(position))
-    }
-
-    /// The backends that an instance with these tags belongs to, unless it is left out.
-    pub fn backends(&self, tags: &[String], left_out: &BTreeSet<usize>) -> &[BackendKey] {
-        let position = self
-            .position_of(tags)
-            .filter(|position| !left_out.contains(position));
-        let version = position.and_then(|position| self.versions.get(position));
-        version.map_or(&[], |version| &version.backends)
     }
 
     /// Each set of tags with the position of its version, or None if it was too large to read.
@@ -275,7 +256,8 @@ impl Service {
         latest_usable(all, |action| claims::check_action(action).is_ok())
     }
 
-    fn position_of(&self, tags: &[String]) -> Option<usize> {
+    /// Returns the position of the version that these tags declare.
+    pub fn position_of(&self, tags: &[String]) -> Option<usize> {
         self.by_tags.get(tags)?.position
     }
 
@@ -299,7 +281,7 @@ impl<'a> VersionReader<'a> {
             settings,
             old,
             budget: Budget::new(allowance_bytes),
-            by_outline: SortedMap::new(),
+            by_fingerprint: SortedMap::new(),
             version_count: 0,
             patterns: BTreeSet::new(),
             compiled: old.map(|old| old.patterns.clone()).unwrap_or_default(),
@@ -339,8 +321,8 @@ impl<'a> VersionReader<'a> {
 
     /// A version that equals an earlier one takes no memory.
     fn admit(&mut self, version: Arc<Version>) -> Result<NumberedVersion, Problem> {
-        let outline = version.outline();
-        let mut similar = self.by_outline.get(&outline).into_iter().flatten();
+        let print = version.fingerprint;
+        let mut similar = self.by_fingerprint.get(&print).into_iter().flatten();
         if let Some(equal) = similar.find(|other| other.version == version) {
             return Ok(equal.clone());
         }
@@ -359,8 +341,8 @@ impl<'a> VersionReader<'a> {
             version,
         };
         self.version_count += 1;
-        self.by_outline
-            .entry(outline)
+        self.by_fingerprint
+            .entry(print)
             .or_default()
             .push(numbered.clone());
         Ok(numbered)
@@ -370,48 +352,12 @@ impl<'a> VersionReader<'a> {
 impl Version {
     fn new(mut declarations: Declarations) -> Version {
         declarations.routes.shrink_to_fit();
-        let mut backends: Vec<BackendKey> =
-            backends_of(&declarations).into_iter().cloned().collect();
-        backends.shrink_to_fit();
-        let bytes = footprint::of_declarations(&declarations, &backends);
         Version {
+            fingerprint: fingerprint(&declarations),
+            bytes: footprint::of_declarations(&declarations),
             declarations,
-            backends,
-            bytes,
         }
     }
-
-    fn outline(&self) -> Outline {
-        let routes = self.declarations.routes.iter();
-        let routes = routes.map(|route| (route.origin.clone(), route.condition.clone()));
-        (self.backends.clone(), routes.collect())
-    }
-}
-
-/// Sorted, and without duplicates.
-fn backends_of(declarations: &Declarations) -> Vec<&BackendKey> {
-    let mut backends = Vec::new();
-    let mut parts: Vec<&Part> = Vec::new();
-    for route in &declarations.routes {
-        if let Target::Action(action) = &route.target {
-            backends.extend(action.backends());
-        }
-        parts.extend(&route.parts);
-    }
-    for action in declarations.services.values() {
-        backends.extend(action.backends());
-    }
-    for middleware in declarations.middlewares.values() {
-        parts.extend(&middleware.parts);
-    }
-    for part in parts {
-        if let Part::Step(step) = part {
-            backends.extend(step.backend());
-        }
-    }
-    backends.order();
-    backends.dedup();
-    backends
 }
 
 /// Groups instances by their tags. The healthy sets come first, and then the latest.

@@ -393,7 +393,7 @@ impl Backends {
         // the mesh they are those of the sidecars.
         let declared_rows = self.declared.get(service);
         let tagged_by_backend = match declared_rows {
-            Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
+            Some(rows) => rows.by_backend(service, table),
             None => HashMap::new(),
         };
         for slot in self.slots_of(service) {

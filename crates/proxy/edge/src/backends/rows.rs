@@ -3,13 +3,12 @@
 //! A *row* is one instance of the service, with its node and its health checks. A `SharedRow` keeps
 //! one row in memory, and `Rows` is the result of one catalog query. A *backend* is the set of
 //! instances to which a route sends requests. An instance *declares* a backend by defining a route
-//! to it in its service tags. If the share of healthy instances falls below the service's *panic
-//! threshold*, unhealthy ones get requests too.
+//! to it in its service tags.
 //!
 //! `Rows::by_backend` groups the instances by what they declare. `Rows::follow` then builds each
 //! backend's new set of instances.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL};
@@ -95,12 +94,6 @@ impl SharedRow {
     pub fn row(&self) -> &CheckServiceNode {
         &self.0.row
     }
-
-    /// True if this instance's service metadata sets a panic threshold. `SharedRow::new` discards
-    /// all other metadata, so it is enough to check whether any is left.
-    fn has_panic_threshold(&self) -> bool {
-        self.row().service.meta.is_some()
-    }
 }
 
 impl Rows {
@@ -155,14 +148,6 @@ impl Rows {
             .collect()
     }
 
-    /// Returns, for each instance in `self.rows`, the backends that its service tags declare.
-    pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
-        self.rows
-            .iter()
-            .map(|shared| table.declared_backends(service, &shared.0.tags))
-            .collect()
-    }
-
     /// Returns the instances whose route tags cannot be used.
     pub fn left_out<'a>(&'a self, service: &str, table: &'a Table) -> Vec<LeftOutRow<'a>> {
         let warnings_by_tags = table.left_out_tags(service);
@@ -181,51 +166,15 @@ impl Rows {
         left_out
     }
 
-    /// Groups the instances by the backends that they declare. `declarations` is the result of
-    /// [`Rows::declarations`].
-    ///
-    /// While a backend has healthy instances, only their tags set its access rules. A critical
-    /// instance with other tags may want stricter rules, so it is left out of a backend if:
-    ///
-    /// - no healthy instance declares the same routes as it does,
-    /// - the backend has healthy instances with other tags, and
-    /// - a panic threshold could send it requests.
+    /// Groups the instances by the backends that their tags declare.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
-        table: &Table,
-        declarations: &[&'a [BackendKey]],
+        table: &'a Table,
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
-        let rows = self.contents().zip(declarations);
-        // Takes the service tags of an instance, and returns false if only unhealthy instances
-        // define the routes in those tags. The access rules in such tags are ignored for a backend
-        // that has healthy instances.
-        let has_healthy_declarer = |tags: &[String]| !table.is_down(service, tags);
-        let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
-        for (contents, keys) in rows.clone() {
-            if has_healthy_declarer(&contents.tags) {
-                healthy_backends.extend(keys.iter());
-            }
-        }
-
-        let has_threshold = self.rows.iter().any(SharedRow::has_panic_threshold);
-        // If too few instances are healthy, a panic threshold sends requests to unhealthy ones too.
-        // A mesh service may set that threshold on its sidecar proxies, but `self.rows` holds only
-        // the service's own instances. To be safe, assume that every mesh service has a threshold.
-        let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut rows_by_backend = HashMap::<_, Vec<_>>::new();
-        for (RowContents { row, tags }, keys) in rows {
-            let are_tags_in_effect = has_healthy_declarer(tags);
-            for key in keys.iter() {
-                let has_rules_of_others = !are_tags_in_effect && healthy_backends.contains(key);
-                // Instances set a backend's access rules in their service tags, and the tags of
-                // healthy instances take precedence. If `has_rules_of_others` is true, this
-                // instance is critical and its own tags are ignored, so the rules in force may be
-                // laxer than it wants. Leave it out if the backend could fall back to critical
-                // instances (`may_panic`).
-                if has_rules_of_others && may_panic(key) {
-                    continue;
-                }
+        for RowContents { row, tags } in self.contents() {
+            for key in table.declared_backends(service, tags) {
                 rows_by_backend.entry(key).or_default().push(row);
             }
         }

@@ -140,3 +140,34 @@ async fn a_negative_max_age_ends_the_sticky_cookie_at_once() {
     assert!(reply.header("set-cookie").unwrap().contains("; Max-Age=0"));
     assert_eq!(front.edge.table().warnings(), []);
 }
+
+#[tokio::test]
+async fn a_client_keeps_its_instance_while_a_deployment_adds_a_protection() {
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let sticky = ["traefik.http.services.s.loadbalancer.sticky.cookie.name=seat"];
+    let list = [
+        "traefik.http.routers.r.middlewares=m",
+        "traefik.http.middlewares.m.ipallowlist.sourcerange=127.0.0.0/8",
+    ];
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
+    let old_row = old.row("web", &[&ROUTER[..], &sticky].concat());
+    let new_row = new.row("web", &[&ROUTER[..], &sticky, &list].concat());
+    for (row, name) in [(&old_row, "old"), (&new_row, "new")] {
+        front.register("web", std::slice::from_ref(row));
+        let reply = front.get("a/", "").await;
+        let cookie = reply
+            .header("set-cookie")
+            .unwrap()
+            .split(';')
+            .next()
+            .unwrap();
+        front.register("web", &[old_row.clone(), new_row.clone()]);
+        assert_eq!(
+            front
+                .instances("a/", &format!("cookie: {cookie}"), 20)
+                .await,
+            [name]
+        );
+    }
+}

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::json;
 use tribune_routes::explain::{LeftOutInstances, Question, explain};
-use tribune_routes::model::{Effect, Request, Route, Step, Transport, Warning};
+use tribune_routes::model::{Request, Route, Step, Transport};
 use tribune_routes::table::Table;
 
 use super::{destination, register_with_health, request, table};
@@ -108,13 +108,6 @@ proptest! {
             let Ok(found) = together.lookup(&request) else { continue };
             let route = &found.entry.route;
             for (name, alone) in &apart {
-                // The manual names this limit: a pool need not have the login of a dropped router.
-                let has_lost = |warning: &Warning| {
-                    warning.service == *name && warning.effect == Effect::Dropped
-                };
-                if route.action.backends().count() > 1 && together.warnings().iter().any(has_lost) {
-                    continue;
-                }
                 let is_reached = route.action.backends().any(|key| key.service == *name);
                 let asks = alone.lookup(&request).is_ok_and(|own| has_login(&own.entry.route));
                 prop_assert!(!is_reached || !asks || has_login(route), "{name}: {}", route.origin);
@@ -124,7 +117,7 @@ proptest! {
 }
 
 #[test]
-fn a_router_that_two_colours_share_keeps_the_login_of_https() {
+fn a_router_that_two_colours_share_is_no_way_around_the_login_of_one() {
     let both = [ROOT, "root.tls=true", "root.middlewares=login", WIDER];
     let renamed = [
         "other.rule=Host(`a`)",
@@ -136,7 +129,15 @@ fn a_router_that_two_colours_share_keeps_the_login_of_https() {
             let mut table = table(json!({}));
             set(&mut table, one, true, &both);
             set(&mut table, other, true, shared);
-            assert!(https_needs_login(&table, "/"), "{other} has {shared:?}");
+            let route = &table.lookup(&https("/")).unwrap().entry.route;
+            let reaches_one = route.action.backends().any(|key| key.service == one);
+            let is_open_at_other = shared == [WIDER];
+            assert_eq!(
+                has_login(route),
+                !is_open_at_other,
+                "{other} has {shared:?}"
+            );
+            assert!(has_login(route) || !reaches_one, "{other} has {shared:?}");
         }
     }
 }
@@ -166,7 +167,7 @@ fn the_way_to_a_tls_router_skips_no_login() {
 }
 
 #[test]
-fn a_login_that_is_meant_for_https_keeps_its_priority() {
+fn a_router_without_tls_keeps_https_only_if_it_restricts_more_than_the_one_with_tls() {
     let secure = [
         ROOT,
         "root.tls=true",
@@ -174,37 +175,26 @@ fn a_login_that_is_meant_for_https_keeps_its_priority() {
         WIDER,
         "plain.priority=1000",
     ];
-    let admin = [
-        ADMIN,
-        "admin.middlewares=login",
-        "admin.entrypoints=websecure",
-    ];
     let mut table = table(json!({}));
-    set(&mut table, "blue", true, &[&secure[..], &admin].concat());
-    assert_eq!(
-        ["/", "/admin"].map(|path| https_needs_login(&table, path)),
-        [false, true]
-    );
-    let found = explain(
-        &table,
-        &LeftOutInstances::default(),
-        &Question {
-            url: "https://a/admin".into(),
-            ..Question::default()
-        },
-        &|_| false,
-    );
-    assert!(
-        found
-            .unwrap()
-            .other_routes
-            .iter()
-            .any(|other_route| other_route.reason.contains("protected route"))
-    );
+    for (middlewares, expected) in [("login", false), ("lan,login", true)] {
+        let admin = [ADMIN, &format!("admin.middlewares={middlewares}")];
+        set(&mut table, "blue", true, &[&secure[..], &admin].concat());
+        assert_eq!(
+            ["/", "/admin"].map(|path| https_needs_login(&table, path)),
+            [false, expected]
+        );
+    }
+    let question = Question {
+        url: "https://a/admin".into(),
+        ..Question::default()
+    };
+    let found = explain(&table, &LeftOutInstances::default(), &question, &|_| false).unwrap();
+    let mut other_routes = found.other_routes.iter();
+    assert!(other_routes.any(|other| other.reason.contains("protected route")));
 }
 
 #[test]
-fn an_open_tls_router_of_another_service_removes_no_login() {
+fn an_open_tls_router_of_another_service_leads_only_to_that_service() {
     let secure = [
         ROOT,
         "root.tls=true",
@@ -216,19 +206,15 @@ fn an_open_tls_router_of_another_service_removes_no_login() {
         &["plain.middlewares=lan"][..],
         &[ADMIN, "admin.middlewares=lan"],
     ] {
-        for is_healthy in [false, true] {
+        for (is_healthy, expected) in [(false, "blue"), (true, "green")] {
             let mut table = table(json!({}));
             set(&mut table, "blue", true, &[&secure, listed].concat());
-            set(
-                &mut table,
-                "green",
-                is_healthy,
-                &[ROOT, "root.tls=true", "root.priority=20"],
-            );
-            assert!(
-                https_needs_login(&table, "/admin"),
-                "{listed:?} {is_healthy}"
-            );
+            let open = [ROOT, "root.tls=true", "root.priority=20"];
+            set(&mut table, "green", is_healthy, &open);
+            let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+            let services: Vec<_> = route.action.backends().map(|key| &key.service).collect();
+            assert_eq!(services, [expected], "{listed:?}");
+            assert_eq!(has_login(route), expected == "blue", "{listed:?}");
         }
     }
 }
@@ -276,16 +262,27 @@ fn a_shared_router_has_the_protections_of_each_of_its_services() {
 }
 
 #[test]
-fn an_open_path_below_a_login_stays_open_unless_it_only_redirects() {
+fn a_path_below_a_login_is_open_over_https_only_if_its_router_is_meant_for_https() {
     let site = [ROOT, "root.tls=true", ADMIN, "admin.middlewares=login"];
-    let hook = [
-        "hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)",
-        "hook.middlewares=https",
-    ];
-    for (hook, expected) in [(&hook[..1], false), (&hook, true)] {
+    let hook = "hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)";
+    for (option, needs_login) in [
+        ("hook.tls=true", false),
+        ("hook.entrypoints=websecure", false),
+        ("hook.middlewares=https", true),
+        ("hook.tls=false", true),
+    ] {
         let mut table = table(json!({}));
-        set(&mut table, "blue", true, &[&site, hook].concat());
-        assert_eq!(https_needs_login(&table, "/admin/hook"), expected);
+        set(
+            &mut table,
+            "blue",
+            true,
+            &[&site[..], &[hook, option]].concat(),
+        );
+        assert_eq!(
+            https_needs_login(&table, "/admin/hook"),
+            needs_login,
+            "{option}"
+        );
     }
 }
 

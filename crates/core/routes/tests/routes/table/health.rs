@@ -46,10 +46,8 @@ fn a_new_instance_changes_no_route_until_it_is_healthy() {
         (&[ENABLE, RULE, USES_M, TYPO], "web, guarded"),
         (&[ENABLE, wider, USES_M, TYPO], "web, guarded"),
         (&[ENABLE, RULE], "web, guarded"),
-        (
-            &[ENABLE, RULE, "traefik.http.routers.r.priority=99"],
-            "web, guarded",
-        ),
+        // This route leads only to the new instance, which asks for no login.
+        (&[ENABLE, RULE, "traefik.http.routers.r.priority=99"], "web"),
         (
             &[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"],
             "web, guarded",
@@ -64,15 +62,15 @@ fn a_new_instance_changes_no_route_until_it_is_healthy() {
 }
 
 #[test]
-fn of_healthy_versions_the_newest_counts_with_the_protections_of_all() {
+fn each_healthy_version_keeps_its_rule_and_its_protections() {
     let moved = "traefik.http.routers.r.rule=Host(`b`)";
     let renamed = "traefik.http.routers.renamed.rule=Host(`a`)";
     let open: &[&str] = &[ENABLE, RULE];
     let guarded: &[&str] = &[ENABLE, RULE, USES_M, LOGIN];
     for (old, new, expected) in [
-        (open, &[ENABLE, moved][..], ["NoRoute", "web"]),
+        (open, &[ENABLE, moved][..], ["web", "web"]),
         (open, guarded, ["web, guarded", "NoRoute"]),
-        (guarded, &[ENABLE, moved], ["web, guarded", "web, guarded"]),
+        (guarded, &[ENABLE, moved], ["web, guarded", "web"]),
         (&[ENABLE, RULE, USES_M, TYPO], open, ["web", "NoRoute"]),
         (
             &[ENABLE, RULE, USES_M, TYPO],

@@ -4,7 +4,9 @@ mod colours;
 mod faults;
 mod health;
 mod memory;
+mod naive;
 mod precedence;
+mod promises;
 mod properties;
 mod rules;
 mod scale;
@@ -88,7 +90,9 @@ fn destination(table: &Table, host: &str, path: &str) -> String {
                 .action
                 .backends()
                 .map(|key| key.service.as_str());
-            Vec::from_iter(services).join(" ")
+            let mut services = Vec::from_iter(services);
+            services.dedup();
+            services.join(" ")
         }
         Err(error) => format!("{error:?}"),
     }

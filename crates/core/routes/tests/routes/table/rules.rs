@@ -531,3 +531,30 @@ fn only_whole_names_in_lower_case_are_dns_names() {
         assert!(!is_dns_name(name), "{name}");
     }
 }
+
+#[test]
+fn a_router_borrows_a_traefik_service_only_from_an_instance_without_protections() {
+    let borrower = [ENABLE, RULE, "traefik.http.routers.r.service=s"];
+    let open = [
+        ENABLE,
+        "traefik.http.services.s.loadbalancer.server.port=80",
+    ];
+    let login = [
+        "traefik.http.routers.own.middlewares=m",
+        "traefik.http.middlewares.m.basicauth.users=ann:{SHA}x",
+    ];
+    for (lender, is_reached) in [(open.to_vec(), true), ([open, login].concat(), false)] {
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[&lender, &borrower]);
+        let route = &table.lookup(&request("a", "/")).unwrap().entry.route;
+        let own = table.declared_backends("web", &strings(&lender));
+        assert_eq!(
+            route.action.backends().any(|key| own.contains(key)),
+            is_reached
+        );
+        assert_eq!(
+            has_warning(&table, &Problem::ProtectedTarget, Effect::Closed),
+            !is_reached
+        );
+    }
+}

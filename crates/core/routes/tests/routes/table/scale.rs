@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use serde_json::json;
+use tribune_routes::model::Problem;
 use tribune_routes::table::Table;
 
 use super::{register, register_with_health, request, table};
@@ -74,4 +75,22 @@ fn the_table_is_walked_again_only_after_its_routes_change() {
         )
     };
     assert_eq!([counts(&earlier), counts(&table)], [(0, 0), (1, 1)]);
+}
+
+#[test]
+fn a_route_collects_a_limited_number_of_protections_from_its_instances() {
+    let tags: Vec<String> = (0..200)
+        .map(|number| format!("urlprefix-a/ deny=ip:192.0.2.{number}"))
+        .collect();
+    let instances: Vec<[&str; 1]> = tags.iter().map(|tag| [tag.as_str()]).collect();
+    let instances: Vec<&[&str]> = instances.iter().map(|tags| &tags[..]).collect();
+    let mut table = table(json!({}));
+    register(&mut table, "web", &instances);
+    let route = &table.lookup(&request("a", "/")).unwrap().entry.route;
+    assert_eq!(
+        (route.steps.len(), route.action.backends().count()),
+        (64, 64)
+    );
+    let mut problems = table.warnings().iter().map(|warning| &warning.problem);
+    assert!(problems.any(|problem| *problem == Problem::IncompatibleProtections));
 }

@@ -1,0 +1,115 @@
+//! Decides what happens when the tags of several instances claim the same requests. See ADR 46.
+//!
+//! Instances of a service whose tags declare the same are a *version*. The routes with one
+//! [`MatchKey`] are merged twice: `versions` merges those of one service, and `services` merges the
+//! results. At a request, `takeover` and `tls_first` say which matching routes are passed over.
+//!
+//! Invariant: a route leads only to instances whose own protections it applies. A route is passed
+//! over only together with all other routes of its service, or by the choice of its own version, so
+//! no request reaches an instance through a route that its own tags would not have chosen.
+
+mod protections;
+mod services;
+mod takeover;
+mod tls_first;
+mod versions;
+
+use tribune_ordering::Order as _;
+
+pub(super) use self::protections::{ProtectionProfile, fingerprint};
+pub(super) use self::services::merge_services;
+pub(super) use self::takeover::find;
+pub(super) use self::tls_first::{TlsFirst, prefer_tls_routers};
+pub(super) use self::versions::{VersionRoutes, merge_versions};
+use crate::model::{Action, Condition, Priority, Route, Split, Transport};
+
+/// Everything that decides which requests a route gets.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct MatchKey {
+    priority: Priority,
+    transport: Transport,
+    listeners: Vec<String>,
+    condition: Condition,
+    /// Versions that choose differently over HTTPS cannot share a route.
+    tls_first_id: Option<u64>,
+}
+
+/// A route that competes for requests.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Candidate {
+    pub route: Route,
+    pub standing: Standing,
+    /// A fingerprint of the steps and the TLS options that the tags give the route, before it takes
+    /// on the protections of other routes.
+    definition: u64,
+}
+
+/// The facts that decide whether a matching route is passed over.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// True if the instances that declare the route are all unhealthy.
+    pub is_down: bool,
+    /// True if the route is closed because the balancer has none of its listeners.
+    pub is_unplaced: bool,
+    /// The services that also declare a route for exactly these requests.
+    pub other_services: Vec<String>,
+    /// Set for a router without `tls`, if its version may prefer a router with `tls` over HTTPS.
+    pub tls_first: Option<TlsFirst>,
+}
+
+impl Candidate {
+    pub fn new(route: Route) -> Candidate {
+        Candidate {
+            definition: fingerprint(&(&route.steps, &route.tls)),
+            route,
+            standing: Standing::default(),
+        }
+    }
+
+    pub fn key(&self) -> MatchKey {
+        MatchKey {
+            priority: self.route.priority,
+            transport: self.route.transport,
+            listeners: self.route.listeners.clone(),
+            condition: self.route.condition.clone(),
+            tls_first_id: self.standing.tls_first.as_ref().map(TlsFirst::id),
+        }
+    }
+
+    /// Lets this route also lead to the instances of `others`, whose protections it must apply.
+    fn share_with(&mut self, others: &[&Candidate]) {
+        let more_splits = others.iter().flat_map(|other| splits(&other.route));
+        add_splits(&mut self.route, more_splits.cloned().collect());
+    }
+}
+
+/// Returns the backends of a route with their shares. The list is empty unless the route forwards.
+fn splits(route: &Route) -> &[Split] {
+    match &route.action {
+        Action::Forward(forward) => &forward.splits,
+        _ => &[],
+    }
+}
+
+/// Adds backends to a route that forwards. They are sorted, so that the order of registrations does
+/// not change the route.
+fn add_splits(route: &mut Route, more: Vec<Split>) {
+    if let Action::Forward(forward) = &mut route.action {
+        let splits = &mut forward.splits;
+        splits.extend(more);
+        splits.order_by(|one, other| one.backend.cmp(&other.backend));
+        splits.dedup_by(|one, other| one.backend == other.backend);
+    }
+}
+
+/// True if two routes can share their requests: both forward them, or both respond alike.
+fn can_share(one: &Route, other: &Route) -> bool {
+    let both_forward = !splits(one).is_empty() && !splits(other).is_empty();
+    both_forward || one.action == other.action
+}
+
+/// True if two Traefik routers lead to Traefik services with the same name.
+fn have_same_target(one: &Route, other: &Route) -> bool {
+    let name = |route| splits(route).first().map(|split| &split.backend.subset);
+    name(one) == name(other)
+}

@@ -1,0 +1,142 @@
+//! Chooses among the routes that match a request. The route with the best rank gets the request.
+//! If that route is closed or has no healthy instance, a later one gets it only in place of a
+//! *replaced* service: one that shares a matching rule with a service that works. A path that is
+//! protected does not become public in this way, unless a route with the very same rule says so.
+
+use std::sync::Arc;
+
+use tribune_balancer_core::matcher::host;
+use tribune_sorted::SortedMap;
+
+use super::protections::restricts_like;
+use crate::model::{Condition, Request};
+use crate::table::{Entry, Index};
+
+/// Returns the route that gets a request, among those that `matches` accepts.
+pub(in crate::table) fn find<'a>(
+    index: &'a Index,
+    request: &Request<'_>,
+    matches: impl Fn(&Entry) -> bool,
+) -> Option<&'a Arc<Entry>> {
+    let competes = |entry: &Entry| matches(entry) && is_chosen(entry, request);
+    let first = index.find(request.host, request.path, competes)?;
+    if can_serve(first) {
+        return Some(first);
+    }
+    find_replacement(index, request, &matches)
+}
+
+/// False if the route's version prefers one of its routers with `tls` for this request.
+fn is_chosen(entry: &Entry, request: &Request<'_>) -> bool {
+    let tls_first = entry.standing.tls_first.as_ref();
+    tls_first.is_none_or(|version| version.chooses(&entry.route, request))
+}
+
+#[cold]
+fn find_replacement<'a>(
+    index: &'a Index,
+    request: &Request<'_>,
+    matches: &dyn Fn(&Entry) -> bool,
+) -> Option<&'a Arc<Entry>> {
+    let mut matching = index.find_all(request.host, request.path, matches);
+    // If a route names this listener, an unknown name must stand for another balancer's listener.
+    let names_listener = |entry: &&Arc<Entry>| !entry.route.listeners.is_empty();
+    if matching.iter().any(names_listener) {
+        matching.retain(|entry| !entry.standing.is_unplaced);
+    }
+
+    let competing = matching
+        .iter()
+        .copied()
+        .filter(|entry| is_chosen(entry, request));
+    let first = competing.clone().next()?;
+    let Some(next) = competing.clone().find(|entry| can_serve(entry)) else {
+        return Some(first);
+    };
+
+    // The best route of each service that would lose the request to `next`.
+    let mut passed_over = SortedMap::new();
+    for entry in competing.take_while(|entry| !can_serve(entry)) {
+        for service in declarers(entry) {
+            passed_over.entry(service).or_insert(&entry.route);
+        }
+    }
+    let may_take_over = passed_over.iter().all(|(service, route)| {
+        let stays_protected = restricts_like(&next.route, route)
+            || is_same_rule(&next.route.condition, &route.condition, request.host);
+        stays_protected && !leads_to(next, service) && is_replaced(service, &matching, request.host)
+    });
+    Some(if may_take_over { next } else { first })
+}
+
+/// True if another service has a working route with the same rule as one of this service's routes.
+fn is_replaced(service: &str, matching: &[&Arc<Entry>], host: &str) -> bool {
+    let is_own = |entry: &&&Arc<Entry>| declarers(entry).any(|declarer| declarer == service);
+    let is_working_rival = |entry: &&&Arc<Entry>| {
+        let is_from_tags = entry.route.origin.service().is_some();
+        is_from_tags && can_serve(entry) && !leads_to(entry, service)
+    };
+    matching.iter().filter(is_working_rival).any(|rival| {
+        let mut own = matching.iter().filter(is_own);
+        own.any(|own| is_same_rule(&own.route.condition, &rival.route.condition, host))
+    })
+}
+
+fn can_serve(entry: &Entry) -> bool {
+    !entry.standing.is_down && !entry.route.is_closed()
+}
+
+/// Returns the services whose tags declare a route.
+fn declarers(entry: &Entry) -> impl Iterator<Item = &str> {
+    let others = entry.standing.other_services.iter().map(String::as_str);
+    entry.route.origin.service().into_iter().chain(others)
+}
+
+fn leads_to(entry: &Entry, service: &str) -> bool {
+    let route = &entry.route;
+    route.origin.service() == Some(service)
+        || route.action.backends().any(|key| key.service == service)
+}
+
+/// True if two conditions are equal, or if both name this host and differ only in further hosts.
+fn is_same_rule(one: &Condition, other: &Condition, host: &str) -> bool {
+    if one == other {
+        return true;
+    }
+    names_host(one, host) && names_host(other, host) && other_tests(one).eq(other_tests(other))
+}
+
+fn names_host(condition: &Condition, host: &str) -> bool {
+    let host_lists = conjuncts(condition)
+        .iter()
+        .filter(|part| is_host_list(part));
+    host_lists.flat_map(alternatives).any(|part| match part {
+        Condition::Host(name) => name.eq_ignore_ascii_case(host::name(host)),
+        _ => false,
+    })
+}
+
+/// Returns what a condition demands apart from a host name.
+fn other_tests(condition: &Condition) -> impl Iterator<Item = &Condition> {
+    let parts = conjuncts(condition).iter();
+    parts.filter(|part| !is_host_list(part))
+}
+
+fn is_host_list(condition: &Condition) -> bool {
+    let mut parts = alternatives(condition).iter();
+    parts.all(|part| matches!(part, Condition::Host(_)))
+}
+
+fn conjuncts(condition: &Condition) -> &[Condition] {
+    match condition {
+        Condition::All(parts) => parts,
+        only => std::slice::from_ref(only),
+    }
+}
+
+fn alternatives(condition: &Condition) -> &[Condition] {
+    match condition {
+        Condition::Any(parts) => parts,
+        only => std::slice::from_ref(only),
+    }
+}

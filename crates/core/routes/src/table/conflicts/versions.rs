@@ -1,0 +1,165 @@
+//! Merges the routes that the versions of one service declare, for example during a deployment.
+//!
+//! Versions that declare a route for the same requests share it. The route behaves as the newest
+//! version says, and applies the protections of all versions to which it leads.
+
+use tribune_sorted::{SortedMap, SortedSet};
+
+use super::protections::{ProtectionProfile, Protections};
+use super::{Candidate, MatchKey, add_splits, can_share, have_same_target, splits};
+use crate::model::{Effect, Origin, Problem, Route, Split, Warning};
+
+/// The routes of one version of a service.
+pub(in crate::table) struct VersionRoutes {
+    pub routes: Vec<Candidate>,
+    pub profile: ProtectionProfile,
+}
+
+/// The newest definition of a Traefik router.
+struct NewestRouter<'a> {
+    candidate: &'a Candidate,
+    /// The backends of the older versions that it also leads to.
+    adopted: Vec<Split>,
+}
+
+/// Identifies a Traefik router. HTTP and TCP routers have separate names.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RouterName {
+    origin: Origin,
+    is_tcp: bool,
+}
+
+/// Returns one route for each key. The newest version must come first.
+pub(in crate::table) fn merge_versions(
+    mut versions: Vec<VersionRoutes>,
+    warnings: &mut SortedSet<Warning>,
+) -> SortedMap<MatchKey, Candidate> {
+    if versions.len() > 1 {
+        adopt_older_instances(&mut versions, warnings);
+    }
+    let mut by_key = SortedMap::<MatchKey, Vec<Vec<Candidate>>>::new();
+    for version in versions {
+        let mut own = SortedMap::<MatchKey, Vec<Candidate>>::new();
+        for candidate in version.routes {
+            own.entry(candidate.key()).or_default().push(candidate);
+        }
+        for (key, candidates) in own {
+            by_key.entry(key).or_default().push(candidates);
+        }
+    }
+    by_key
+        .into_iter()
+        .filter_map(|(key, by_version)| Some((key, merge_key(&by_version, warnings)?)))
+        .collect()
+}
+
+/// Lets a router whose rule has changed also lead to the older instances, if that bypasses none of
+/// their protections. Otherwise the first new instance would get all requests.
+fn adopt_older_instances(versions: &mut [VersionRoutes], warnings: &mut SortedSet<Warning>) {
+    let mut routers = SortedMap::<RouterName, NewestRouter<'_>>::new();
+    for version in versions.iter() {
+        for candidate in &version.routes {
+            let route = &candidate.route;
+            let Some(name) = RouterName::of(route) else {
+                continue;
+            };
+            let newest = routers.entry(name).or_insert(NewestRouter {
+                candidate,
+                adopted: Vec::new(),
+            });
+            if newest.candidate.key() == candidate.key() {
+                continue;
+            }
+            warnings.insert(route.warning(Problem::Disagreement, Effect::Served));
+            let is_protected = Protections::of(route).are_applied_by(&newest.candidate.route);
+            if version.profile.is_uniform && is_protected {
+                newest.adopted.extend_from_slice(splits(route));
+            }
+        }
+    }
+
+    let mut adopted: SortedMap<RouterName, Vec<Split>> = routers
+        .into_iter()
+        .map(|(name, newest)| (name, newest.adopted))
+        .collect();
+    for candidate in versions.iter_mut().flat_map(|version| &mut version.routes) {
+        let name = RouterName::of(&candidate.route);
+        if let Some(more) = name.and_then(|name| adopted.remove(&name)) {
+            add_splits(&mut candidate.route, more);
+        }
+    }
+}
+
+/// Merges the routes that have one key. They are grouped by version, with the newest first.
+fn merge_key(
+    by_version: &[Vec<Candidate>],
+    warnings: &mut SortedSet<Warning>,
+) -> Option<Candidate> {
+    let is_closed = |candidate: &&Candidate| candidate.route.is_closed();
+    let mut working = by_version
+        .iter()
+        .filter(|own| !own.iter().any(|candidate| is_closed(&candidate)));
+    let Some(newest) = working.next() else {
+        let mut all = by_version.iter().flatten();
+        let mut closed = all.clone().find(is_closed)?.clone();
+        closed.standing.is_unplaced = all.all(|candidate| candidate.standing.is_unplaced);
+        return Some(closed);
+    };
+
+    let leader = leader_among(newest)?;
+    let mut merged = leader.clone();
+    let mut members = Vec::new();
+    for (age, own) in [newest].into_iter().chain(working).enumerate() {
+        let (joining, hidden): (Vec<&Candidate>, Vec<&Candidate>) = own
+            .iter()
+            .partition(|candidate| joins(&candidate.route, &leader.route));
+        for Candidate { route, .. } in hidden {
+            warnings.insert(route.warning(Problem::Disagreement, Effect::Dropped));
+        }
+        let Some(Candidate { route: first, .. }) = joining.first() else {
+            continue;
+        };
+
+        let protections = Protections::of_all(own.iter().map(|candidate| &candidate.route));
+        if age > 0 && !protections.fit_into(&merged.route) {
+            warnings.insert(first.warning(Problem::IncompatibleProtections, Effect::Dropped));
+            continue;
+        }
+        protections.add_to(&mut merged.route);
+        for member in joining {
+            if member.definition != leader.definition {
+                warnings.insert(member.route.warning(Problem::Disagreement, Effect::Served));
+            }
+            members.push(member);
+        }
+    }
+    merged.share_with(&members);
+    Some(merged)
+}
+
+/// Returns the route that decides how a version's routes with one key behave.
+fn leader_among(own: &[Candidate]) -> Option<&Candidate> {
+    let is_fabio_backend = |candidate: &&Candidate| {
+        let route = &candidate.route;
+        matches!(route.origin, Origin::Fabio { .. }) && !splits(route).is_empty()
+    };
+    own.iter().find(is_fabio_backend).or(own.first())
+}
+
+/// True if a route adds its instances to those of `leader`. Fabio's routes always form a pool. A
+/// Traefik router must have the leader's name, or lead to the leader's Traefik service.
+fn joins(route: &Route, leader: &Route) -> bool {
+    let is_related = matches!(route.origin, Origin::Fabio { .. })
+        || route.origin == leader.origin
+        || have_same_target(route, leader);
+    is_related && can_share(route, leader)
+}
+
+impl RouterName {
+    fn of(route: &Route) -> Option<RouterName> {
+        matches!(route.origin, Origin::Traefik { .. }).then(|| RouterName {
+            origin: route.origin.clone(),
+            is_tcp: route.transport.is_tcp(),
+        })
+    }
+}
