@@ -17,7 +17,8 @@ use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, R
 use tribune_routes::inquiry::Site;
 use tribune_routes::model::{Action, Origin, Route, Step, Transport};
 use tribune_routes::report::{
-    CertificateRow, Health, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
+    CertificateRow, Health, ListenerRow, RouteMetrics, RoutesQuery, RoutesReport, UrlReport,
+    is_ejected,
 };
 use tribune_routes::table::Table;
 
@@ -71,6 +72,13 @@ impl Observer {
         self.listeners
             .first()
             .map(|(_, address)| (*address, self.inspector.health()))
+    }
+
+    pub fn route_metrics(&self) -> RouteMetrics {
+        RouteMetrics {
+            responses: self.edge.response_counts(),
+            certificates: self.certificates(),
+        }
     }
 
     /// Returns the traffic of each route that has had requests since the previous call.
@@ -330,7 +338,10 @@ impl Observer {
     fn missing_auth_server(&self, table: &Table, listener: &str, route: &Route) -> Option<String> {
         let of_listener = table.listener_middlewares(listener).into_iter();
         let listener_steps = of_listener.flat_map(|entry| &entry.route.steps);
-        let mut servers = listener_steps.chain(&route.steps).filter_map(Step::backend);
+        let logins = listener_steps
+            .chain(&route.steps)
+            .filter(|step| step.is_login());
+        let mut servers = logins.filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
         Some(format!(
             "503, because the authentication service {missing} has no instance"

@@ -82,6 +82,22 @@ pub struct Health {
     pub refused_tags: usize,
 }
 
+/// The metrics of a front door that have labels of their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RouteMetrics {
+    pub responses: Vec<ResponseCount>,
+    pub certificates: Vec<CertificateRow>,
+}
+
+/// How many responses with one status a route has sent on behalf of one service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResponseCount {
+    pub route: String,
+    pub service: String,
+    pub status: u16,
+    pub count: u64,
+}
+
 /// Describes what one load balancer would do with a request for a given URL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

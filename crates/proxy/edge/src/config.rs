@@ -21,6 +21,7 @@ use crate::middlewares::forward_auth::InvalidUrl;
 use crate::middlewares::{basic_auth, forward_auth};
 use crate::recorder;
 use crate::tls::{PreparedTls, TlsSetupError};
+use crate::transports::{TransportError, Transports};
 
 pub struct Config {
     pub(crate) settings: Arc<Settings>,
@@ -32,6 +33,7 @@ pub struct Config {
     pub(crate) instance_roots: Credentials,
     /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
     instance_ca_content: Vec<u8>,
+    pub(crate) transports: Transports,
     /// The loaded TLS settings for clients' connections, or `None` if no certificates are
     /// configured. Applying this configuration moves the value out, so the field is always `None`
     /// afterwards.
@@ -69,6 +71,8 @@ pub enum ConfigError {
     InstanceRoots(#[from] TlsError),
     #[error("instance_server_name = {0:?} is not a valid name for a certificate")]
     InstanceServerName(String),
+    #[error(transparent)]
+    Transport(#[from] TransportError),
     #[error("basic_auth: {0}")]
     Users(#[from] UsersError),
     #[error("forward_auth: {0}")]
@@ -113,6 +117,7 @@ impl Config {
             }
         }
 
+        let transports = Transports::load(&settings, &balancer)?;
         check_authentication_steps(&settings)?;
 
         let tls = PreparedTls::load(&settings.tls)?;
@@ -136,6 +141,7 @@ impl Config {
             own_place,
             instance_roots,
             instance_ca_content,
+            transports,
         })
     }
 
@@ -191,6 +197,7 @@ impl Config {
         self.balancer == other.balancer
             && self.own_place == other.own_place
             && self.instance_ca_content == other.instance_ca_content
+            && self.transports.has_same_files(&other.transports)
             && self.settings.mesh_service == other.settings.mesh_service
     }
 }

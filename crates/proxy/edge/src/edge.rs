@@ -23,6 +23,7 @@ use tribune_balancer::proxy::{Rules, original_client};
 use tribune_cert_store::CertificateStore;
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Effect, Warning};
+use tribune_routes::report::ResponseCount;
 use tribune_routes::settings::Listener;
 use tribune_routes::table::{Changes, Entry, Table};
 
@@ -226,6 +227,11 @@ impl Edge {
     /// Returns the traffic of each route that has had requests since the previous call.
     pub fn take_traffic(&self) -> Vec<RouteTraffic> {
         traffic::take(&self.shared)
+    }
+
+    /// Returns how many responses each route has sent with each status, since it last changed.
+    pub fn response_counts(&self) -> Vec<ResponseCount> {
+        traffic::response_counts(&self.shared.routing.load().table)
     }
 
     /// Returns the hosts of routes whose TLS handshakes keep failing for lack of a certificate.

@@ -5,20 +5,23 @@
 //! A route divides its traffic among backends, called splits. A sticky cookie ties a client to one
 //! split and to one instance, which it identifies by a hash called the pin.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::rc::Rc;
 
+use hyper::header::{HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
-use tribune_balancer::proxy::router::Exchange;
+use tribune_balancer::proxy::router::{BodyEncoder, Exchange, Substitute};
 use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
 use crate::chain::Chain;
-use crate::middlewares::PlannedStep;
+use crate::middlewares::error_pages::OriginalRequest;
+use crate::middlewares::headers::{add_to_vary, cookie_name};
 use crate::middlewares::in_flight::Permit;
+use crate::middlewares::{PlannedStep, compression, cors};
 use crate::plan::Plan;
 use crate::probe;
 use crate::sticky::Affinity;
@@ -28,7 +31,7 @@ pub(crate) struct OpenExchange {
     /// The route that the request has matched, with the middlewares of its listener.
     chain: OnceCell<Chain>,
     /// The number of the chain's steps (middleware such as authentication or header edits), up to
-    /// and including the last one that the request has reached and that edits response headers.
+    /// and including the last one that the request has reached and that edits the response.
     /// Only those steps get to edit the response, in reverse order.
     reached_step_count: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
@@ -46,6 +49,22 @@ pub(crate) struct OpenExchange {
     next_split: Cell<Option<usize>>,
     /// True if the request is a probe, whose response says how far it has come.
     is_probe: Cell<bool>,
+    /// Empty unless a step has needed it.
+    notes: OnceCell<Box<RefCell<ResponseNotes>>>,
+}
+
+/// What steps have noted about a request, because they need it for the response.
+#[derive(Default)]
+pub(crate) struct ResponseNotes {
+    /// The request's `Origin` header, for CORS.
+    pub origin: Option<HeaderValue>,
+    pub accepts_gzip: bool,
+    /// The request as the first step for error pages has seen it.
+    pub original: Option<OriginalRequest>,
+    /// The `Set-Cookie` values that authentication servers have sent for the client.
+    pub cookies: Vec<HeaderValue>,
+    /// The index of the step that has asked for an error page.
+    substituting_step: usize,
 }
 
 /// What a request's sticky cookie asked for, and where the request really went. If the two differ,
@@ -106,6 +125,10 @@ impl OpenExchange {
         self.is_secure.set(is_secure);
     }
 
+    pub fn notes(&self) -> RefMut<'_, ResponseNotes> {
+        self.notes.get_or_init(Box::default).borrow_mut()
+    }
+
     pub fn hold(&self, permit: Permit) {
         self.permits.borrow_mut().push(permit);
     }
@@ -127,15 +150,28 @@ impl OpenExchange {
         }
     }
 
+    /// Returns the steps that may edit the response with their indexes, the last one first.
+    fn response_steps(&self) -> impl Iterator<Item = (usize, &PlannedStep)> {
+        let indexes = (0..self.reached_step_count.get()).rev();
+        indexes.filter_map(|index| Some((index, self.chain.get()?.step(index).ok()??.planned)))
+    }
+
     fn apply_response_steps(&self, headers: &mut HeaderMap) {
-        let Some(chain) = self.chain.get() else {
-            return;
-        };
-        for index in (0..self.reached_step_count.get()).rev() {
-            if let Ok(Some(step)) = chain.step(index)
-                && let PlannedStep::ResponseHeaders(edits) = step.planned
-            {
-                edits.apply_to_response(headers, self.is_secure.get());
+        if let Some(notes) = self.notes.get() {
+            set_cookies(headers, &notes.borrow().cookies);
+        }
+        for (_, step) in self.response_steps() {
+            match step {
+                PlannedStep::ResponseHeaders(edits) => {
+                    edits.apply_to_response(headers, self.is_secure.get());
+                }
+                PlannedStep::Cors(cors) => {
+                    cors::apply_to_response(cors, self.notes().origin.as_ref(), headers);
+                }
+                PlannedStep::Compress(_) if self.notes().accepts_gzip => {
+                    add_to_vary(headers, "Accept-Encoding");
+                }
+                _ => {}
             }
         }
     }
@@ -157,7 +193,61 @@ impl OpenExchange {
     }
 }
 
+/// Adds cookies to a response, in place of any that have the same names.
+fn set_cookies(headers: &mut HeaderMap, cookies: &[HeaderValue]) {
+    if cookies.is_empty() {
+        return;
+    }
+    let is_replaced = |old| {
+        cookies
+            .iter()
+            .any(|new| cookie_name(new) == cookie_name(old))
+    };
+    let kept = headers
+        .get_all(SET_COOKIE)
+        .into_iter()
+        .filter(|old| !is_replaced(old));
+    let all: Vec<HeaderValue> = kept.chain(cookies).cloned().collect();
+    headers.remove(SET_COOKIE);
+    for cookie in all {
+        drop(headers.try_append(SET_COOKIE, cookie));
+    }
+}
+
 impl Exchange for OpenExchange {
+    fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>> {
+        let mut notes = self.notes.get()?.borrow_mut();
+        let original = notes.original.as_ref()?;
+        let (index, substitute) = self.response_steps().find_map(|(index, step)| match step {
+            PlannedStep::ErrorPages(pages) => Some((index, pages.substitute(status, original)?)),
+            _ => None,
+        })?;
+        notes.substituting_step = index;
+        Some(Box::new(substitute))
+    }
+
+    /// The page comes from its step, so only the steps before that one edit it.
+    fn note_substituted(&self) {
+        self.reached_step_count.set(self.notes().substituting_step);
+    }
+
+    fn encoder(
+        &self,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+        body_bytes: Option<u64>,
+    ) -> Option<Box<dyn BodyEncoder>> {
+        if !self.notes.get()?.borrow().accepts_gzip {
+            return None;
+        }
+        self.response_steps().find_map(|(_, step)| match step {
+            PlannedStep::Compress(wanted) => {
+                compression::begin(wanted, status, headers, body_bytes)
+            }
+            _ => None,
+        })
+    }
+
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.apply_response_steps(headers);
         self.write_sticky_cookie(headers);

@@ -11,22 +11,26 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::header::{CONTENT_LENGTH, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_LENGTH, HeaderValue, LOCATION, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Decision, Dispatch, Fallback, MaybePending};
 use tribune_balancer::proxy::{Fault, FaultKind, Refusal, Reply, random, set_path};
 use tribune_routes::model::{
-    self, Action, Connection, Headers, Origin, Redirect, Request, Route, Step, challenge_token,
+    self, Action, AddressSource, Connection, Headers, LimitKey, Origin, Redirect, Request, Route,
+    Step, challenge_token,
 };
 use tribune_routes::table::{Found, LookupError};
 
 use crate::chain::Chain;
 use crate::exchange::OpenExchange;
 use crate::fallback::OtherSplits;
+use crate::middlewares::error_pages::OriginalRequest;
 use crate::middlewares::headers::{X_FORWARDED_PORT, X_REAL_IP, host_of, port_header};
-use crate::middlewares::{Authentication, PlannedStep, forbidden, headers, rewrite};
+use crate::middlewares::{
+    Authentication, PlannedStep, compression, cors, forbidden, headers, rewrite,
+};
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
@@ -76,7 +80,8 @@ enum Stop<'e> {
     Finished,
     /// The route requires authentication next. That check is asynchronous, so it has not run yet.
     Authenticate(&'e Authentication),
-    Redirect(Reply),
+    /// A step has answered the request, for example with a redirect.
+    Respond(Reply),
 }
 
 struct RequestHeaders<'a>(&'a HeaderMap);
@@ -135,7 +140,7 @@ impl<'a> RequestHandler<'a> {
             Ok(Stop::Finished) => MaybePending::Ready(self.act(&chain, head)),
             // `next_step` still points at the authentication, so `finish` resumes there.
             Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(chain, head))),
-            Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
+            Ok(Stop::Respond(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
             Err(refusal) => MaybePending::Ready(Err(refusal)),
         }
     }
@@ -182,7 +187,7 @@ impl<'a> RequestHandler<'a> {
         loop {
             let authentication = match self.run_steps(&chain, head)? {
                 Stop::Finished => return self.act(&chain, head),
-                Stop::Redirect(reply) => return Ok(Decision::Respond(reply)),
+                Stop::Respond(reply) => return Ok(Decision::Respond(reply)),
                 Stop::Authenticate(authentication) => authentication,
             };
             match authentication {
@@ -191,9 +196,12 @@ impl<'a> RequestHandler<'a> {
                         .await?;
                 }
                 Authentication::Forward(auth) => {
-                    let verdict = auth.pass(head, self.client_ip, self.dispatch).await?;
-                    if let ControlFlow::Break(reply) = verdict {
-                        return Ok(Decision::Respond(reply));
+                    let cookies = match auth.pass(head, self.client_ip, self.dispatch).await? {
+                        ControlFlow::Continue(cookies) => cookies,
+                        ControlFlow::Break(reply) => return Ok(Decision::Respond(reply)),
+                    };
+                    if !cookies.is_empty() {
+                        self.exchange(&chain).notes().cookies.extend(cookies);
                     }
                 }
             }
@@ -337,7 +345,7 @@ impl<'a> RequestHandler<'a> {
             match step.planned {
                 PlannedStep::Redirect(redirect) => {
                     if let Some(reply) = self.redirect(redirect, head)? {
-                        return Ok(Stop::Redirect(reply));
+                        return Ok(Stop::Respond(reply));
                     }
                 }
                 PlannedStep::Rewrite(wanted) => rewrite(wanted, head)?,
@@ -346,24 +354,39 @@ impl<'a> RequestHandler<'a> {
                     edits.apply_to_request(&mut head.headers, is_secure);
                 }
                 PlannedStep::ResponseHeaders(_) => {
-                    let step_index = self.next_step;
+                    self.await_response(chain, head);
+                }
+                PlannedStep::Cors(cors) => {
+                    if let Some(reply) = cors::answer_preflight(cors, head) {
+                        return Ok(Stop::Respond(reply));
+                    }
+                    let origin = head.headers.get(ORIGIN).cloned();
+                    self.await_response(chain, head).notes().origin = origin;
+                }
+                PlannedStep::Compress(_) => {
+                    let accepts_gzip = compression::accepts_gzip(&head.headers);
+                    self.await_response(chain, head).notes().accepts_gzip = accepts_gzip;
+                }
+                PlannedStep::ErrorPages(_) => {
                     let is_secure = self.is_secure(head);
-                    self.exchange(chain)
-                        .apply_response_steps_from(step_index, is_secure);
+                    let original = &mut self.await_response(chain, head).notes().original;
+                    original.get_or_insert_with(|| OriginalRequest::of(head, is_secure));
                 }
                 PlannedStep::Addresses(list) if self.is_refused_by(list, step.owner, head) => {
                     return Err(forbidden());
                 }
                 PlannedStep::Addresses(_) => {}
                 PlannedStep::RateLimit(limit) => {
+                    let buckets = &self.session.port.shared.buckets;
                     limit.pass(
-                        &self.session.port.shared.buckets,
-                        self.client_ip,
+                        buckets,
+                        self.counted_address(&limit.per, head),
                         &head.headers,
                     )?;
                 }
-                PlannedStep::InFlight(limit) => {
-                    let permit = limit.enter(self.client_ip, &head.headers)?;
+                PlannedStep::InFlight(in_flight) => {
+                    let address = self.counted_address(&in_flight.limit.per, head);
+                    let permit = in_flight.enter(address, &head.headers)?;
                     self.exchange(chain).hold(permit);
                 }
                 PlannedStep::BodyLimit { bytes_max } => self.limit_body(*bytes_max, head)?,
@@ -377,11 +400,38 @@ impl<'a> RequestHandler<'a> {
         Ok(Stop::Finished)
     }
 
+    /// Lets the current step edit the response. Returns the exchange, in which the step can note
+    /// what it will need.
+    fn await_response(&mut self, chain: &Chain, head: &Parts) -> &OpenExchange {
+        let step_index = self.next_step;
+        let is_secure = self.is_secure(head);
+        let exchange = self.exchange(chain);
+        exchange.apply_response_steps_from(step_index, is_secure);
+        exchange
+    }
+
+    /// Returns one of the request's addresses, or `None` if the request has no such address.
+    fn address(&self, source: &AddressSource, head: &Parts) -> Option<IpAddr> {
+        match source {
+            AddressSource::Client => Some(self.client_ip),
+            // An earlier step may have changed `X-Forwarded-For`, but the connection is certain.
+            AddressSource::Peer => Some(self.session.addresses.client.ip()),
+            _ => self.with_request(head, |request| source.address_of(request)),
+        }
+    }
+
+    /// Returns the address under which a limit counts the request.
+    fn counted_address(&self, per: &LimitKey, head: &Parts) -> IpAddr {
+        self.address(per.address_source(), head)
+            .unwrap_or(self.client_ip)
+    }
+
     /// Returns true if `list`, an IP allow list or deny list, refuses the request. Normally only
-    /// the client's address is checked. Routes from Fabio tags also check the direct peer and every
+    /// one address is checked. Routes from Fabio tags also check the direct peer and every
     /// address in `X-Forwarded-For`.
     fn is_refused_by(&self, list: &Step, route: &Route, head: &Parts) -> bool {
-        if list.refuses_client(self.client_ip) {
+        let address = self.address(list.address_source(), head);
+        if address.is_none_or(|address| list.refuses_client(address)) {
             return true;
         }
         if !route.tests_every_hop() {
@@ -410,6 +460,7 @@ impl<'a> RequestHandler<'a> {
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
                 // The operator has chosen this response, so even a 503 is not a failure.
                 self.dispatch.count_as_served();
+                plan.tally.count_status(status);
                 return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
             Action::Closed(_) => return Err(closed()),

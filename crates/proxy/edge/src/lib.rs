@@ -30,6 +30,7 @@ mod tests;
 mod tls;
 mod traffic;
 mod trailers;
+mod transports;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

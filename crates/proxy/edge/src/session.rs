@@ -168,17 +168,15 @@ pub(crate) fn choose_for_connection(
 fn run_tcp_steps(chain: &Chain, client: IpAddr, exchange: &OpenExchange) -> Result<(), Refusal> {
     for entry in chain.entries() {
         for (step, planned) in entry.route.steps.iter().zip(&Plan::of(entry)?.steps) {
-            match planned {
-                _ if step.blocks_tcp() => {
-                    let text = format!("a TCP route cannot do what its listener requires: {step}");
-                    return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
-                }
-                _ if step.refuses_client(client) => return Err(forbidden()),
-                PlannedStep::InFlight(limit) => {
-                    exchange.hold(limit.enter(client, &HeaderMap::new())?);
-                }
-                // The client has passed an address list, or the step only edits HTTP messages.
-                _ => {}
+            if step.blocks_tcp() {
+                let text = format!("a TCP route cannot do what its listener requires: {step}");
+                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+            }
+            if step.refuses_client(client) {
+                return Err(forbidden());
+            }
+            if let PlannedStep::InFlight(limit) = planned {
+                exchange.hold(limit.enter(client, &HeaderMap::new())?);
             }
         }
     }

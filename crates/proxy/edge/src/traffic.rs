@@ -11,7 +11,9 @@ use std::time::Duration;
 use tribune_balancer::proxy::router::now;
 use tribune_balancer::proxy::{Fault, FaultKind, Traffic};
 use tribune_routes::model::{Action, Request};
-use tribune_routes::table::Entry;
+use tribune_routes::report::ResponseCount;
+use tribune_routes::table::{Entry, Table};
+use tribune_sorted::SortedMap;
 
 use crate::backends::Rows;
 use crate::lock;
@@ -98,6 +100,43 @@ fn take_of_route(entry: &Entry, counted: &mut Vec<RouteTraffic>) {
         let service = service.or(entry.route.origin.service());
         counted.push(of_service(service.unwrap_or_default(), traffic));
     }
+}
+
+/// Returns how many responses each route has sent with each status.
+pub(crate) fn response_counts(table: &Table) -> Vec<ResponseCount> {
+    // Several entries can have the same name and service, and a metric must not appear twice.
+    let mut counts = SortedMap::<(&str, &str, u16), u64>::new();
+    for entry in table.entries() {
+        let Some(plan) = entry.attached::<Plan>() else {
+            continue;
+        };
+        let of_splits = plan.splits.iter();
+        let mut tallies: Vec<_> = of_splits
+            .map(|split| (split.slot.key().service.as_str(), &split.tally))
+            .collect();
+        // A route with one backend shares its tally with it.
+        if plan.splits.len() != 1 {
+            tallies.push((
+                entry.route.origin.service().unwrap_or_default(),
+                &plan.tally,
+            ));
+        }
+        for (service, tally) in tallies {
+            for (status, count) in tally.statuses() {
+                *counts
+                    .entry((&plan.name, service, status.as_u16()))
+                    .or_default() += count;
+            }
+        }
+    }
+    let rows = counts.into_iter();
+    rows.map(|((route, service, status), count)| ResponseCount {
+        route: route.to_owned(),
+        service: service.to_owned(),
+        status,
+        count,
+    })
+    .collect()
 }
 
 /// The routes that have recently disappeared with the last instance of their service.

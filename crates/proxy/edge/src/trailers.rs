@@ -59,6 +59,9 @@ fn controls_header(step: &PlannedStep, name: &str) -> bool {
         | PlannedStep::RateLimit(_)
         | PlannedStep::InFlight(_)
         | PlannedStep::BodyLimit { .. }
+        | PlannedStep::Cors(_)
+        | PlannedStep::Compress(_)
+        | PlannedStep::ErrorPages(_)
         | PlannedStep::Closed => false,
     }
 }

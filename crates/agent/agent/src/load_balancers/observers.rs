@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use tribune_api::balancing::BalancedService;
 use tribune_http_api::api::balancers::Observer;
 use tribune_routes::explain::{Question, QuestionError};
-use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
+use tribune_routes::report::{Health, RouteMetrics, RoutesQuery, RoutesReport, UrlReport};
 
 /// Observes a load balancer without routes, so it has no routes to list or to explain.
 pub(super) struct PlainObserver(pub tribune_balancer::proxy::Observer);
@@ -48,6 +48,10 @@ impl Observer for FrontDoorObserver {
 
     fn health(&self) -> Option<(SocketAddr, Health)> {
         self.0.health()
+    }
+
+    fn route_metrics(&self) -> RouteMetrics {
+        self.0.route_metrics()
     }
 
     fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport> {

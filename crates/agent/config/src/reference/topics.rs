@@ -136,7 +136,7 @@ pub const TOPICS: &[Topic] = &[
     },
     Topic {
         title: "Front door routes",
-        subjects: "load_balancer.routes load_balancer.middlewares",
+        subjects: "load_balancer.routes load_balancer.middlewares load_balancer.transports",
     },
     Topic {
         title: "Front door routes from tags",
@@ -144,7 +144,9 @@ pub const TOPICS: &[Topic] = &[
             load_balancer.allowed_user_files load_balancer.allowed_auth_urls \
             load_balancer.fabio_prefix load_balancer.traefik_prefix \
             load_balancer.traefik_enable_by_default load_balancer.traefik_default_rule \
-            load_balancer.traefik_shared_from",
+            load_balancer.traefik_default_listeners load_balancer.traefik_connect_by_default \
+            load_balancer.traefik_client_address load_balancer.traefik_shared_from \
+            load_balancer.tls_options",
     },
     Topic {
         title: "Front door logs and traces",

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
+use tribune_base::clock::wall_ms;
 use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_outcomes::{ActivityReport, Part};
 use tribune_reporting::Outcomes;
 use tribune_routes::explain::{Question, QuestionError, RouteRow};
 use tribune_routes::inquiry::{Answer, Inquiry};
-use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
+use tribune_routes::report::{Health, RouteMetrics, RoutesQuery, RoutesReport, UrlReport};
 
 use crate::HttpError;
 
@@ -37,6 +38,11 @@ pub trait Observer: Send + Sync {
     /// Returns the address of the load balancer's first listener, and the health of its routes.
     /// Returns `None` if the balancer has no route table.
     fn health(&self) -> Option<(SocketAddr, Health)>;
+
+    /// Returns the metrics of the routes and their certificates, which a plain balancer lacks.
+    fn route_metrics(&self) -> RouteMetrics {
+        RouteMetrics::default()
+    }
 
     /// Returns the routes that match `query`, or `None` if the load balancer has no route table.
     fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport>;
@@ -167,6 +173,11 @@ impl Observers {
         Ok(reports)
     }
 
+    pub fn has_front_door(&self) -> bool {
+        let running = self.running.load();
+        running.iter().any(|observer| observer.health().is_some())
+    }
+
     /// Registers the gauges for the health of each load balancer, and for each service instance to
     /// which it sends requests.
     pub fn register(&self, registry: &Registry) {
@@ -176,9 +187,13 @@ impl Observers {
 
     fn add_gauges(&self, gauges: &mut Vec<ComputedGauge>) {
         let running = self.running.load_full();
-        for (address, health) in running.iter().filter_map(|observer| observer.health()) {
+        for observer in running.iter() {
+            let Some((address, health)) = observer.health() else {
+                continue;
+            };
             let labels = [("balancer", address.to_string())];
             push_gauges(gauges, &labels, &health_values(health));
+            push_route_gauges(gauges, address, observer.route_metrics());
         }
 
         for balanced in self.status() {
@@ -217,6 +232,35 @@ fn prefer_port_of_url(reports: &mut Vec<UrlReport>, question: &Question) {
         |report: &UrlReport| port.is_some_and(|port| report.listen.ends_with(&format!(":{port}")));
     if reports.iter().any(has_port) {
         reports.retain(has_port);
+    }
+}
+
+fn push_route_gauges(gauges: &mut Vec<ComputedGauge>, address: SocketAddr, metrics: RouteMetrics) {
+    for responses in metrics.responses {
+        let labels = [
+            ("balancer", address.to_string()),
+            ("route", responses.route),
+            ("service", responses.service),
+            ("code", responses.status.to_string()),
+        ];
+        let count = count_as_f64(responses.count);
+        push_gauges(gauges, &labels, &[("load_balancer.responses", count)]);
+    }
+    for certificate in metrics.certificates {
+        let Some(expires) = certificate.expires else {
+            continue;
+        };
+        let labels = [
+            ("balancer", address.to_string()),
+            (
+                "name",
+                certificate.names.into_iter().next().unwrap_or_default(),
+            ),
+            ("file", certificate.file),
+        ];
+        let left_s = expires.unix_ms().unwrap_or(0).saturating_sub(wall_ms()) / 1000;
+        let value = ("load_balancer.certificate_expiry", count_as_f64(left_s));
+        push_gauges(gauges, &labels, &[value]);
     }
 }
 

@@ -313,20 +313,31 @@ impl Walk<'_> {
             // The user has not said which client address the simulated request comes from, so
             // `self.request.client` is only a placeholder. Do not check it against the route's IP
             // allow or deny list.
-            Step::Allow(_) | Step::Deny(_) if !self.knows_client => {
+            Step::Allow(..) | Step::Deny(_) if !self.knows_client => {
                 "depends on the client's address"
             }
-            _ if step.refuses_client(self.request.client) => {
+            Step::Allow(..) | Step::Deny(_) => {
+                let source = step.address_source();
+                let summary = match source.address_of(&self.request) {
+                    Some(address) if !step.refuses_client(address) => {
+                        self.note(step, "this client may pass");
+                        return None;
+                    }
+                    Some(address) => format!("the route refuses the {source} {address}"),
+                    None => format!("the request has no {source}"),
+                };
                 self.note(step, "this client is refused");
-                let summary = format!("the route refuses the client {}", self.request.client);
                 return Some(End::with_status(Outcome::Refused, FORBIDDEN, summary));
             }
-            Step::Allow(_) | Step::Deny(_) => "this client may pass",
+            Step::Cors(_) => "the balancer answers a preflight request itself",
             Step::RateLimit(_) | Step::InFlightLimit(_) => "a request over the limit gets 429",
             Step::BodyLimit { .. } => "a longer body gets 413",
             Step::BasicAuth(_) => "a request without valid credentials gets 401",
             Step::ForwardAuth(_) => "unless it answers 2xx, the client gets its response",
-            Step::RequestHeaders(_) | Step::ResponseHeaders(_) => "",
+            Step::RequestHeaders(_)
+            | Step::ResponseHeaders(_)
+            | Step::Compress(_)
+            | Step::ErrorPages(_) => "",
         };
         self.note(step, effect);
         None

@@ -3,6 +3,7 @@
 //! set of instances of one service, together with the way to connect to them.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_balancer_core::selection::by_weight;
@@ -60,7 +61,7 @@ pub enum Share {
     EachInstance(u32),
     /// The backend has no fixed share. Other backends of the route may have reserved fixed
     /// fractions of its requests. The remaining requests are divided equally among the healthy
-    /// instances of all backends that are `Even`.
+    /// instances of all backends that are `Even`, in proportion to [`BackendKey::weight`].
     Even,
 }
 
@@ -82,6 +83,30 @@ pub struct BackendKey {
     /// Limits a backend from tags to the instances that ask for exactly these protections. An
     /// instance with other protections never joins it, not even for a request that is under way.
     pub protection: Option<ProtectionId>,
+    /// Limits a backend from tags to the instances whose tags give this `server.weight`.
+    pub weight: Option<u32>,
+    pub call_options: Option<Arc<CallOptions>>,
+}
+
+/// Overrides the balancer's settings for calling instances. Traefik calls this a
+/// `serversTransport`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CallOptions {
+    pub connect_timeout: Option<Duration>,
+    pub response_timeout: Option<Duration>,
+    pub request_timeout: Option<Duration>,
+    pub skips_verify: bool,
+    pub server_name: Option<String>,
+    pub ca_file: Option<String>,
+    /// The certificate that the balancer presents to instances.
+    pub cert_file: Option<String>,
+    pub key_file: Option<String>,
+}
+
+impl CallOptions {
+    pub fn has_files(&self) -> bool {
+        self.ca_file.is_some() || self.cert_file.is_some()
+    }
 }
 
 /// Stands for all the protections that the tags of an instance ask for.
@@ -191,13 +216,13 @@ impl Forward {
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {
         let instances = move |position| u64::try_from(healthy(position)).unwrap_or(u64::MAX);
         let mut fixed_millionths = 0_u64;
-        let mut even_instances = 0_u64;
+        let mut even_parts = 0_u64;
         for (position, split) in self.splits.iter().enumerate() {
             match split.share {
                 Share::EachInstance(millionths) => {
                     fixed_millionths += u64::from(millionths) * instances(position);
                 }
-                Share::Even => even_instances += instances(position),
+                Share::Even => even_parts += split.backend.instance_weight() * instances(position),
                 Share::Weight(_) => {}
             }
         }
@@ -211,7 +236,8 @@ impl Forward {
                 Share::Weight(weight) => u64::from(weight),
                 Share::EachInstance(millionths) => u64::from(millionths) * instances(position),
                 Share::Even => {
-                    (remaining_millionths * instances(position)).div_ceil(even_instances.max(1))
+                    let parts = split.backend.instance_weight() * instances(position);
+                    (remaining_millionths * parts).div_ceil(even_parts.max(1))
                 }
             })
     }
@@ -239,6 +265,10 @@ impl BackendKey {
             service: service.to_owned(),
             ..BackendKey::default()
         }
+    }
+
+    fn instance_weight(&self) -> u64 {
+        self.weight.map_or(1, u64::from)
     }
 }
 
@@ -289,6 +319,9 @@ impl fmt::Display for BackendKey {
         }
         if let Some(port) = self.port {
             notes.push(format!("port {port}"));
+        }
+        if let Some(weight) = self.weight {
+            notes.push(format!("weight {weight}"));
         }
         match &self.host {
             HostHeader::Client => {}

@@ -6,7 +6,7 @@ use std::fmt;
 use ipnet::IpNet;
 use tribune_balancer_core::matcher::{host, path};
 
-use super::{Pattern, Request, joined};
+use super::{AddressSource, Pattern, Request, joined};
 
 /// Listings hide the value of a header or query parameter whose name contains one of these words.
 const SECRET_WORDS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
@@ -38,6 +38,8 @@ pub enum Condition {
     },
     /// Matches if the client's address is in one of these networks.
     Client(Vec<IpNet>),
+    /// Matches if the other end of the connection is in one of these networks.
+    Peer(Vec<IpNet>),
     /// Matches if all parts match. An empty list matches every request.
     All(Vec<Condition>),
     /// Matches if any part matches. An empty list matches no request.
@@ -157,6 +159,9 @@ impl Condition {
             Condition::Client(networks) => networks
                 .iter()
                 .any(|network| network.contains(&request.client.to_canonical())),
+            Condition::Peer(networks) => AddressSource::Peer
+                .address_of(request)
+                .is_some_and(|peer| networks.iter().any(|network| network.contains(&peer))),
             Condition::All(parts) => parts.iter().all(|part| part.matches(request)),
             Condition::Any(parts) => parts.iter().any(|part| part.matches(request)),
             Condition::Not(inner) => !inner.matches(request),
@@ -290,6 +295,9 @@ impl fmt::Display for Condition {
             }
             Condition::Query { name, value } => write!(out, "parameter {}", value.describe(name)),
             Condition::Client(networks) => write!(out, "client is in {}", joined(networks, ", ")),
+            Condition::Peer(networks) => {
+                write!(out, "connection is from {}", joined(networks, ", "))
+            }
             Condition::All(parts) if parts.is_empty() => out.write_str("always"),
             Condition::Any(parts) if parts.is_empty() => out.write_str("never"),
             Condition::All(parts) => out.write_str(&list(parts, " and ")),

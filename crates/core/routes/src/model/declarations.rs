@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_ordering::Order as _;
 
 use super::{
-    Action, BackendKey, Condition, Effect, Origin, Pattern, Priority, Problem, Step, TlsNeeds,
-    Transport, Warning,
+    Action, BackendKey, Condition, Effect, ErrorPages, Origin, Pattern, Priority, Problem, Step,
+    TlsNeeds, Transport, Warning,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -79,6 +79,8 @@ pub struct Middleware {
 pub enum Part {
     Step(Step),
     Middleware(Reference),
+    /// Error pages whose `backend.service` is still the name of a Traefik service.
+    ErrorPages(Box<ErrorPages>),
     /// Stands in for an option that the load balancer cannot apply safely. A route that contains
     /// this variant answers every request with 503.
     Closed(Problem),

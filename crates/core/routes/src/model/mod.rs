@@ -3,26 +3,32 @@
 //! sets.
 
 mod action;
+mod address;
 mod condition;
 mod declarations;
 mod pattern;
 mod redirect;
 mod request;
+mod response_steps;
 mod rewrite;
 mod route;
 mod step;
 mod warning;
 
 pub use self::action::{
-    Action, BackendKey, Forward, HostHeader, InstanceProtocol, ProtectionId, ProxyProtocol,
-    SameSite, Share, Split, StickyCookie, Subset,
+    Action, BackendKey, CallOptions, Forward, HostHeader, InstanceProtocol, ProtectionId,
+    ProxyProtocol, SameSite, Share, Split, StickyCookie, Subset,
 };
+pub use self::address::AddressSource;
 pub use self::condition::{AddedHeader, Condition, PathMatch, ValueMatch};
 pub use self::declarations::{Declarations, DeclaredRoute, Middleware, Part, Reference, Target};
 pub use self::pattern::{Pattern, PatternError};
 pub use self::redirect::{Redirect, RedirectStatus, RedirectTarget, Redirection};
 pub use self::request::{
     Connection, Headers, NoHeaders, Request, challenge_token, forwarded_addresses,
+};
+pub use self::response_steps::{
+    Compression, Cors, ErrorPages, StatusRange, media_type, parse_status,
 };
 pub use self::rewrite::{Rewrite, Rewritten, UnsafePath, resolved_path};
 pub use self::route::{Origin, Priority, Route, TlsNeeds, Transport};

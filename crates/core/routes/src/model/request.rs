@@ -103,13 +103,18 @@ fn is_first_scheme_secure(schemes: &[u8]) -> bool {
 
 /// The addresses in one value of `X-Forwarded-For`. Other words, such as `unknown`, are skipped.
 pub fn forwarded_addresses(value: &[u8]) -> impl Iterator<Item = IpAddr> {
-    value.split(|byte| *byte == b',').filter_map(|item| {
-        let text = str::from_utf8(item.trim_ascii()).ok()?;
-        match text.parse::<SocketAddr>() {
-            Ok(with_port) => Some(with_port.ip()),
-            Err(_) => text.trim_matches(['[', ']']).parse().ok(),
-        }
-    })
+    value
+        .split(|byte| *byte == b',')
+        .filter_map(forwarded_address)
+}
+
+/// Reads one entry of `X-Forwarded-For`, which may have a port.
+pub(super) fn forwarded_address(entry: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(entry.trim_ascii()).ok()?;
+    match text.parse::<SocketAddr>() {
+        Ok(with_port) => Some(with_port.ip()),
+        Err(_) => text.trim_matches(['[', ']']).parse().ok(),
+    }
 }
 
 /// The token in the path of an ACME challenge.

@@ -7,7 +7,10 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::net::IpAddr;
 
-use super::{Action, Condition, Effect, Problem, Redirect, RedirectTarget, Request, Step, Warning};
+use super::{
+    Action, AddressSource, Condition, Effect, Problem, Redirect, RedirectTarget, Request, Step,
+    Warning,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Route {
@@ -83,6 +86,8 @@ pub enum Transport {
 pub struct TlsNeeds {
     /// True to refuse a client without a certificate from `client_ca_file`.
     pub needs_client_certificate: bool,
+    /// True to refuse a client that uses TLS 1.2.
+    pub needs_tls13: bool,
     /// True to order certificates for the route's hosts, if the balancer has an `acme` block.
     pub wants_acme: bool,
     /// Additional host names that need a certificate, besides the hosts in the route's condition.
@@ -131,10 +136,9 @@ impl Route {
     /// The proxy applies these redirects before it requires a client certificate, because a client
     /// can present one only over TLS.
     pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
-        let reached = self
-            .steps
-            .iter()
-            .take_while(move |step| !step.refuses_client(client));
+        let reached = self.steps.iter().take_while(move |step| {
+            *step.address_source() != AddressSource::Client || !step.refuses_client(client)
+        });
         reached.filter_map(|step| match step {
             Step::Redirect(redirect) if is_to_https(redirect) => Some(redirect),
             _ => None,
@@ -191,6 +195,7 @@ impl Route {
         self.steps == other.steps
             && self.action == other.action
             && self.tls.needs_client_certificate == other.tls.needs_client_certificate
+            && self.tls.needs_tls13 == other.tls.needs_tls13
     }
 
     /// Returns the Fabio tag or the Traefik router that declares the route, or else "".

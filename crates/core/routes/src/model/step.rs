@@ -9,7 +9,9 @@ use ipnet::IpNet;
 use tribune_api::duration::GoDuration;
 use tribune_balancer_core::matcher::url::replace_login;
 
-use super::{BackendKey, Pattern, Redirect, Rewrite, joined};
+use super::{
+    AddressSource, BackendKey, Compression, Cors, ErrorPages, Pattern, Redirect, Rewrite, joined,
+};
 
 /// The estimated memory of one item in a list, apart from its text.
 const ITEM_BYTES: usize = 128;
@@ -23,8 +25,8 @@ pub enum Step {
     Rewrite(Rewrite),
     RequestHeaders(Vec<HeaderEdit>),
     ResponseHeaders(Vec<HeaderEdit>),
-    /// Admits only clients from these networks. All other clients get the status 403.
-    Allow(Vec<IpNet>),
+    /// Admits only requests whose address is in these networks. All others get the status 403.
+    Allow(Vec<IpNet>, AddressSource),
     /// Refuses clients from these networks with the status 403.
     Deny(Vec<IpNet>),
     RateLimit(RateLimit),
@@ -35,6 +37,9 @@ pub enum Step {
     },
     BasicAuth(BasicAuth),
     ForwardAuth(ForwardAuth),
+    Cors(Box<Cors>),
+    Compress(Compression),
+    ErrorPages(Box<ErrorPages>),
 }
 
 /// A change to one header. The name is in lower case, and the value is valid in a header.
@@ -77,7 +82,8 @@ pub struct InFlightLimit {
 /// while `Route` applies one limit to all requests of the route.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LimitKey {
-    Client,
+    /// If the request has no such address, the client's counts.
+    Address(AddressSource),
     Host,
     /// The value of a header, whose name is in lower case.
     Header(String),
@@ -117,6 +123,9 @@ pub struct ForwardAuth {
     pub response_headers: Vec<String>,
     /// Further headers are copied like `response_headers` if their names match this pattern.
     pub response_headers_pattern: Option<Pattern>,
+    /// The names of the cookies that are copied from the authentication server's response into the
+    /// response to the client, so that the server can extend a session.
+    pub response_cookies: Vec<String>,
     /// True to skip verifying the authentication server's TLS certificate.
     pub skips_verify: bool,
 }
@@ -147,6 +156,9 @@ impl Step {
                 | Step::Rewrite(_)
                 | Step::RequestHeaders(_)
                 | Step::ResponseHeaders(_)
+                | Step::Cors(_)
+                | Step::Compress(_)
+                | Step::ErrorPages(_)
         )
     }
 
@@ -156,14 +168,22 @@ impl Step {
 
     /// True if this step decides who may send requests, as opposed to how many or how large.
     pub fn restricts_access(&self) -> bool {
-        self.is_login() || matches!(self, Step::Allow(_) | Step::Deny(_))
+        self.is_login() || matches!(self, Step::Allow(..) | Step::Deny(_))
+    }
+
+    /// Returns which address of a request an allow list or a deny list tests.
+    pub fn address_source(&self) -> &AddressSource {
+        match self {
+            Step::Allow(_, source) => source,
+            _ => &AddressSource::Client,
+        }
     }
 
     /// True if the step is an allow list or a deny list that refuses this client address.
     pub fn refuses_client(&self, client: IpAddr) -> bool {
         let is_in = |list: &[IpNet]| list.iter().any(|net| net.contains(&client.to_canonical()));
         match self {
-            Step::Allow(networks) => !is_in(networks),
+            Step::Allow(networks, _) => !is_in(networks),
             Step::Deny(networks) => is_in(networks),
             _ => false,
         }
@@ -176,7 +196,7 @@ impl Step {
     /// `is_trusted` says that `hop` is one of the load balancer's trusted proxies. Such a proxy
     /// only passes on the requests of others, so it need not be in an allow list.
     pub fn refuses_hop(&self, hop: IpAddr, is_trusted: bool) -> bool {
-        let is_exempt = is_trusted && matches!(self, Step::Allow(_));
+        let is_exempt = is_trusted && matches!(self, Step::Allow(..));
         !is_exempt && self.refuses_client(hop)
     }
 
@@ -191,7 +211,7 @@ impl Step {
                 .iter()
                 .map(|edit| ITEM_BYTES + edit.name.len() + edit.value.0.len())
                 .sum(),
-            Step::Allow(networks) | Step::Deny(networks) => size_of_val(networks.as_slice()),
+            Step::Allow(networks, _) | Step::Deny(networks) => size_of_val(networks.as_slice()),
             Step::RateLimit(RateLimit {
                 per: LimitKey::Header(name),
                 ..
@@ -203,6 +223,24 @@ impl Step {
             Step::RateLimit(_) | Step::InFlightLimit(_) | Step::BodyLimit { .. } => 0,
             Step::BasicAuth(auth) => auth.heap_bytes(),
             Step::ForwardAuth(auth) => auth.heap_bytes(),
+            Step::Cors(cors) => {
+                let lists = [
+                    &cors.origins,
+                    &cors.methods,
+                    &cors.headers,
+                    &cors.exposed_headers,
+                ];
+                let lists_bytes: usize = lists.into_iter().map(|list| strings_bytes(list)).sum();
+                size_of::<Cors>() + lists_bytes + cors.origin_patterns.len() * PATTERN_BYTES
+            }
+            Step::Compress(compression) => {
+                strings_bytes(&compression.included_types)
+                    + strings_bytes(&compression.excluded_types)
+            }
+            Step::ErrorPages(pages) => {
+                let range_count = pages.statuses.len() + pages.status_rewrites.len();
+                size_of::<ErrorPages>() + pages.path.len() + range_count * ITEM_BYTES
+            }
         }
     }
 
@@ -211,7 +249,7 @@ impl Step {
     pub fn fits_tcp(&self) -> bool {
         matches!(
             self,
-            Step::Allow(_) | Step::Deny(_) | Step::InFlightLimit(_)
+            Step::Allow(..) | Step::Deny(_) | Step::InFlightLimit(_)
         )
     }
 
@@ -221,14 +259,25 @@ impl Step {
         self.protects() && !self.fits_tcp()
     }
 
-    /// Returns the backend that the step calls, which only forward authentication does.
+    /// Returns the service that the step calls, for permission or for an error page.
     pub fn backend(&self) -> Option<&BackendKey> {
         match self {
+            Step::ErrorPages(pages) => Some(&pages.backend),
             Step::ForwardAuth(ForwardAuth {
                 server: AuthServer::Service { backend, .. },
                 ..
             }) => Some(backend),
             _ => None,
+        }
+    }
+}
+
+impl LimitKey {
+    /// Returns which address of a request is counted, if an address is needed.
+    pub fn address_source(&self) -> &AddressSource {
+        match self {
+            LimitKey::Address(source) => source,
+            _ => &AddressSource::Client,
         }
     }
 }
@@ -254,6 +303,7 @@ impl ForwardAuth {
             + server_bytes
             + strings_bytes(&self.request_headers)
             + strings_bytes(&self.response_headers)
+            + strings_bytes(&self.response_cookies)
     }
 }
 
@@ -321,7 +371,12 @@ impl fmt::Display for Step {
             Step::ResponseHeaders(edits) => {
                 write!(out, "response headers: {}", joined(edits, ", "))
             }
-            Step::Allow(networks) => write!(out, "allow only {}", joined(networks, ", ")),
+            Step::Allow(networks, AddressSource::Client) => {
+                write!(out, "allow only {}", joined(networks, ", "))
+            }
+            Step::Allow(networks, source) => {
+                write!(out, "allow only {} as the {source}", joined(networks, ", "))
+            }
             Step::Deny(networks) => write!(out, "deny {}", joined(networks, ", ")),
             Step::RateLimit(RateLimit {
                 requests,
@@ -341,6 +396,9 @@ impl fmt::Display for Step {
             Step::BodyLimit { bytes_max } => write!(out, "limit the body to {bytes_max} bytes"),
             Step::BasicAuth(_) => out.write_str("ask for a user name and a password"),
             Step::ForwardAuth(auth) => write!(out, "ask {} for permission", auth.server),
+            Step::Cors(cors) => cors.fmt(out),
+            Step::Compress(_) => out.write_str("compress responses"),
+            Step::ErrorPages(pages) => pages.fmt(out),
         }
     }
 }
@@ -359,7 +417,7 @@ impl fmt::Display for HeaderEdit {
 impl fmt::Display for LimitKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LimitKey::Client => out.write_str("each client"),
+            LimitKey::Address(source) => write!(out, "each {source}"),
             LimitKey::Host => out.write_str("each host"),
             LimitKey::Header(name) => write!(out, "each value of {name}"),
             LimitKey::Route => out.write_str("the route"),

@@ -34,6 +34,10 @@ pub enum Problem {
     UnknownMiddleware(String),
     #[error("the balancer's setting middlewares has no {0:?}")]
     UnknownOperatorMiddleware(String),
+    #[error("the balancer's setting {setting} has no {name:?}")]
+    UnknownSettingEntry { setting: &'static str, name: String },
+    #[error("it shows no error pages, because {0}")]
+    NoErrorPages(Box<Problem>),
     #[error("no service defines the Traefik service {0:?}")]
     UnknownService(String),
     #[error("several services define {0:?} in different ways")]

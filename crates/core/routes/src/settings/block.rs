@@ -167,6 +167,25 @@ impl<'a> Block<'a> {
         Ok(blocks)
     }
 
+    /// Reads a nested block whose keys are names that the operator has chosen, each for a block.
+    pub fn named_blocks(
+        &mut self,
+        key: &'a str,
+    ) -> Result<Vec<(&'a str, Block<'a>)>, SettingsError> {
+        let Some(mut outer) = self.block(key)? else {
+            return Ok(Vec::new());
+        };
+        let mut blocks = Vec::new();
+        for name in outer.keys() {
+            let block = outer.block(name)?;
+            blocks.push((
+                name,
+                block.ok_or_else(|| outer.error(name, "must be a block"))?,
+            ));
+        }
+        Ok(blocks)
+    }
+
     /// Reads a nested block with arbitrary keys and string values, such as a set of headers.
     pub fn pairs(&mut self, key: &'a str) -> Result<Vec<(&'a str, String)>, SettingsError> {
         let Some(mut inner) = self.block(key)? else {

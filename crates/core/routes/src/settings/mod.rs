@@ -13,9 +13,13 @@ mod block;
 mod certificates;
 pub(crate) mod likely_mistakes;
 mod listeners;
+mod named_options;
 mod observation;
+mod response_steps;
 mod routes;
 mod steps;
+
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::Deserialize as _;
@@ -31,8 +35,11 @@ pub use self::certificates::{
     AcmeSettings, CertificateFiles, Challenge, ExternalAccount, TlsSettings,
 };
 pub use self::listeners::Listener;
+pub use self::named_options::TlsOptions;
 pub use self::observation::{AccessLogSettings, LogFormat, TracingSettings};
-use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};
+use crate::model::{
+    AddressSource, CallOptions, Redirect, RedirectStatus, RedirectTarget, Route, Step,
+};
 
 /// The keys of the advanced settings in a `load_balancer` configuration block. They are removed
 /// from the block before `LoadBalancer::parse` reads the basic settings.
@@ -57,19 +64,28 @@ pub const KEYS: &[&str] = &[
     "request_id",
     "routes_from_tags",
     "show_error_details",
+    "tls_options",
     "tracing",
+    "traefik_client_address",
+    "traefik_connect_by_default",
+    "traefik_default_listeners",
     "traefik_default_rule",
     "traefik_enable_by_default",
     "traefik_prefix",
     "traefik_shared_from",
+    "transports",
 ];
 
 /// The keys that have an effect only with `routes_from_tags = true`.
-const TAG_KEYS: [&str; 8] = [
+const TAG_KEYS: [&str; 12] = [
     "allowed_auth_urls",
     "allowed_hosts",
     "allowed_user_files",
     "fabio_prefix",
+    "tls_options",
+    "traefik_client_address",
+    "traefik_connect_by_default",
+    "traefik_default_listeners",
     "traefik_default_rule",
     "traefik_enable_by_default",
     "traefik_prefix",
@@ -85,8 +101,10 @@ pub struct Settings {
     pub routes: Vec<Route>,
     /// Named lists of request processing steps, which routes can refer to.
     pub middlewares: SortedMap<String, Vec<Step>>,
-    /// For each listener that has `middlewares`, a route that holds their steps. They run before
-    /// the steps of the route that a request or a connection takes.
+    /// Named ways to call instances, which routes and tags can refer to.
+    pub transports: SortedMap<String, Arc<CallOptions>>,
+    /// Holds one route for each listener that has `middlewares`, with their steps. These steps run
+    /// before those of the route that a request or a connection takes.
     pub listener_middlewares: Vec<Route>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,
@@ -117,6 +135,10 @@ pub struct TagSettings {
     /// If true, a service does not need the tag `traefik.enable=true`. Having any Traefik tag is
     /// enough to get routes.
     pub traefik_enable_by_default: bool,
+    /// True to call a service through the mesh unless its Traefik tags say otherwise.
+    pub traefik_connect_by_default: bool,
+    /// The listeners of a Traefik router without `entryPoints`. Empty for all listeners.
+    pub traefik_default_listeners: Vec<String>,
     /// The names of the Consul services that share their Traefik definitions (`middlewares` and
     /// `services`), so that the tags of any other service may refer to them. `*` stands for all
     /// services.
@@ -131,6 +153,13 @@ pub struct TagSettings {
     /// The URLs that a service's Traefik tags may give for the server that approves each request
     /// (forward authentication). Each entry also allows all paths below its own.
     pub allowed_auth_urls: Vec<String>,
+    /// The options that a router can name in `tls.options`.
+    pub tls_options: SortedMap<String, TlsOptions>,
+    /// The address that Traefik's allow lists, limits and `ClientIP` test, unless they have an
+    /// `ipStrategy`. `None` if the operator has not chosen one.
+    pub traefik_client_address: Option<AddressSource>,
+    /// A copy of the balancer's `trusted_proxies`, for warnings about the choice of the address.
+    pub trusted_proxies: Vec<IpNet>,
 }
 
 /// A `load_balancer` configuration block, split into its advanced and its basic settings.
@@ -233,8 +262,9 @@ impl Settings {
             routes: Vec::new(),
             listener_middlewares: listeners::read_middlewares(block, &middlewares)?,
             middlewares,
+            transports: named_options::read_transports(block)?,
             routes_from_tags,
-            tags: TagSettings::read(block, routes_from_tags)?,
+            tags: TagSettings::read(block, routes_from_tags, &tls)?,
             tls,
             https_redirect_port: if redirects { https_port } else { None },
             proxy_protocol_from: block.list("proxy_protocol_from")?,
@@ -248,6 +278,14 @@ impl Settings {
 
         if settings.routes.is_empty() && !routes_from_tags {
             return Err(block.error("service", "is missing: set it, routes or routes_from_tags"));
+        }
+        let mut defaults = settings.tags.traefik_default_listeners.iter();
+        if let Some(name) = defaults.find(|name| settings.listener(name).is_none()) {
+            let reason = format!("has {name:?}, which is not a listener");
+            return Err(block.error("traefik_default_listeners", reason));
+        }
+        if settings.tags.traefik_connect_by_default && settings.mesh_service.is_none() {
+            return Err(block.error("traefik_connect_by_default", "needs mesh_service"));
         }
         let tags_may_claim_any_host = routes_from_tags && settings.tags.allowed_hosts.is_none();
         if settings.tls.acme.is_some() && tags_may_claim_any_host {
@@ -279,7 +317,11 @@ impl TagSettings {
         self.traefik_shared_from.is_empty() || self.shares_services(service)
     }
 
-    fn read(block: &mut Block<'_>, routes_from_tags: bool) -> Result<TagSettings, SettingsError> {
+    fn read(
+        block: &mut Block<'_>,
+        routes_from_tags: bool,
+        tls: &TlsSettings,
+    ) -> Result<TagSettings, SettingsError> {
         if !routes_from_tags && let Some(key) = TAG_KEYS.iter().find(|key| block.has(key)) {
             return Err(block.error(key, "has no effect without routes_from_tags = true"));
         }
@@ -288,6 +330,10 @@ impl TagSettings {
         for url in &allowed_auth_urls {
             block.check_url("allowed_auth_urls", url)?;
         }
+        let addresses = [
+            ("forwarded", &AddressSource::Client),
+            ("peer", &AddressSource::Peer),
+        ];
         Ok(TagSettings {
             fabio_prefix: block.text("fabio_prefix")?.unwrap_or(defaults.fabio_prefix),
             traefik_prefix: block
@@ -297,11 +343,17 @@ impl TagSettings {
                 .text("traefik_default_rule")?
                 .unwrap_or(defaults.traefik_default_rule),
             traefik_enable_by_default: block.flag("traefik_enable_by_default")?,
+            traefik_connect_by_default: block.flag("traefik_connect_by_default")?,
+            traefik_default_listeners: block.list("traefik_default_listeners")?,
             traefik_shared_from: block.list("traefik_shared_from")?,
             datacenter: defaults.datacenter,
             allowed_hosts: AllowedHosts::read(block)?,
             allowed_user_files: block.list("allowed_user_files")?,
             allowed_auth_urls,
+            tls_options: named_options::read_tls_options(block, tls)?,
+            traefik_client_address: block.choice("traefik_client_address", &addresses)?.cloned(),
+            // `LoadBalancer::parse` reports a mistake in this key.
+            trusted_proxies: block.list("trusted_proxies").unwrap_or_default(),
         })
     }
 }
@@ -313,11 +365,16 @@ impl Default for TagSettings {
             traefik_prefix: "traefik".to_owned(),
             traefik_default_rule: "Host(`{{ normalize .Name }}`)".to_owned(),
             traefik_enable_by_default: false,
+            traefik_connect_by_default: false,
+            traefik_default_listeners: Vec::new(),
             traefik_shared_from: Vec::new(),
             datacenter: String::new(),
             allowed_hosts: None,
             allowed_user_files: Vec::new(),
             allowed_auth_urls: Vec::new(),
+            tls_options: SortedMap::new(),
+            traefik_client_address: None,
+            trusted_proxies: Vec::new(),
         }
     }
 }

@@ -5,17 +5,19 @@
 //! action: forward, redirect or respond. A backend names the instances to forward to, and a subset
 //! narrows them by `tags` and `filter`.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::Order as _;
 
 use super::block::{Block, SettingsError, WHOLE_BLOCK};
 use super::certificates::NEEDS_CERTIFICATE;
-use super::{Listener, Settings, steps};
+use super::{Listener, Settings, named_options, steps};
 use crate::model::{
-    Action, BackendKey, Condition, Forward, HostHeader, InstanceProtocol, Origin, PathMatch,
-    Priority, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget, Route, SameSite, Share,
-    Split, Step, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
+    Action, BackendKey, CallOptions, Condition, Forward, HostHeader, InstanceProtocol, Origin,
+    PathMatch, Priority, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget, Route, SameSite,
+    Share, Split, Step, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
 };
 
 const TRANSPORTS: [(&str, Transport); 5] = [
@@ -34,7 +36,7 @@ const INSTANCE_PROTOCOLS: [(&str, InstanceProtocol); 3] = [
 
 /// The keys of a route that apply only to HTTP, and are refused in a TCP route. Middleware keys,
 /// such as `rate_limit`, are not listed here: `Step::fits_tcp` checks those.
-const HTTP_KEYS: [&str; 10] = [
+const HTTP_KEYS: [&str; 12] = [
     "exact_path",
     "headers",
     "host_header",
@@ -43,12 +45,15 @@ const HTTP_KEYS: [&str; 10] = [
     "path_regex",
     "query",
     "redirect",
+    "request_timeout",
     "respond",
+    "response_timeout",
     "sticky_cookie",
 ];
 
 /// The keys of a route that have an effect only if the route forwards to a service.
-const FORWARD_KEYS: [&str; 9] = [
+const FORWARD_KEYS: [&str; 13] = [
+    "connect_timeout",
     "filter",
     "host_header",
     "instance_protocol",
@@ -56,8 +61,11 @@ const FORWARD_KEYS: [&str; 9] = [
     "mesh",
     "port",
     "proxy_protocol",
+    "request_timeout",
+    "response_timeout",
     "sticky_cookie",
     "tags",
+    "transport",
 ];
 
 /// Reads routes, using the other settings that a route can refer to.
@@ -240,6 +248,7 @@ impl RouteReader<'_> {
         let wants_acme = block.optional("acme")?.unwrap_or(true);
         Ok(TlsNeeds {
             needs_client_certificate,
+            needs_tls13: named_options::needs_tls13(block, "tls_min_version")?,
             wants_acme,
             ..TlsNeeds::default()
         })
@@ -248,7 +257,8 @@ impl RouteReader<'_> {
     /// Reads the backends to which a route forwards, with their shares of the requests. The list is
     /// empty if the route has neither `split` nor `service`.
     fn splits(&self, block: &mut Block<'_>) -> Result<Vec<Split>, SettingsError> {
-        let route_backend = self.backend(block, &BackendKey::default())?;
+        let mut route_backend = self.backend(block, &BackendKey::default())?;
+        route_backend.call_options = self.call_options(block)?;
         let mut splits = Vec::new();
         let mut percent_sum = 0_u64;
         for mut split_block in block.blocks("split")? {
@@ -272,6 +282,22 @@ impl RouteReader<'_> {
             splits = Forward::to(route_backend).splits;
         }
         Ok(splits)
+    }
+
+    /// Reads the transport that a route names, and the timeouts that the route sets itself.
+    fn call_options(
+        &self,
+        block: &mut Block<'_>,
+    ) -> Result<Option<Arc<CallOptions>>, SettingsError> {
+        let mut options = CallOptions::default();
+        if let Some(name) = block.text("transport")? {
+            let Some(named) = self.settings.transports.get(&name) else {
+                return Err(block.error("transport", format!("is {name:?}, which is unknown")));
+            };
+            options = CallOptions::clone(named);
+        }
+        let options = named_options::with_timeouts(block, options)?;
+        Ok((options != CallOptions::default()).then(|| Arc::new(options)))
     }
 
     /// Reads what a route does with a request, or returns `None` if the block does not say.
@@ -335,7 +361,8 @@ impl RouteReader<'_> {
                 .choice("proxy_protocol", &versions)?
                 .or(inherited.proxy_protocol),
             is_mesh: block.optional("mesh")?.unwrap_or(inherited.is_mesh),
-            protection: None,
+            call_options: inherited.call_options.clone(),
+            ..BackendKey::default()
         };
         if backend.is_mesh && self.settings.mesh_service.is_none() {
             return Err(block.error(

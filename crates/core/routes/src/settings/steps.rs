@@ -1,6 +1,7 @@
 //! Reads the steps of a route or of a named middleware from the configuration. A step is one thing
 //! that is done to a request or its response. Whatever the order of the keys, the steps run in this
-//! order: address lists, the redirect, limits, authentication, rewrites, and headers.
+//! order: address lists, the redirect, the steps that shape the response, limits, authentication,
+//! rewrites, and headers.
 
 use std::time::Duration;
 
@@ -8,9 +9,11 @@ use serde_json::Value;
 use tribune_sorted::SortedMap;
 
 use super::block::{Block, Setting, SettingsError, WHOLE_BLOCK};
+use super::response_steps;
 use crate::model::{
-    AuthServer, BackendKey, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit, InFlightLimit,
-    LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step, User, is_token,
+    AddressSource, AuthServer, BackendKey, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit,
+    InFlightLimit, LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step,
+    User, is_token,
 };
 
 /// The name of a header, in lower case.
@@ -23,13 +26,7 @@ pub(super) fn read_named(
     https_port: Option<u16>,
 ) -> Result<SortedMap<String, Vec<Step>>, SettingsError> {
     let mut named = SortedMap::new();
-    let Some(mut middlewares) = top.block("middlewares")? else {
-        return Ok(named);
-    };
-    for name in middlewares.keys() {
-        let mut block = middlewares
-            .block(name)?
-            .ok_or_else(|| middlewares.error(name, "must be a block"))?;
+    for (name, mut block) in top.named_blocks("middlewares")? {
         let route_path = None;
         named.insert(name.to_owned(), read(&mut block, route_path, https_port)?);
         block.finish()?;
@@ -65,7 +62,10 @@ pub(super) fn read(
     let mut steps = Vec::new();
     // An empty `allow` list refuses every client, so it must not be treated like a missing one.
     if block.value("allow").is_some() {
-        steps.push(Step::Allow(block.list("allow")?));
+        steps.push(Step::Allow(block.list("allow")?, AddressSource::Client));
+    }
+    if block.value("allow_peers").is_some() {
+        steps.push(Step::Allow(block.list("allow_peers")?, AddressSource::Peer));
     }
     let denied = block.list("deny")?;
     if !denied.is_empty() {
@@ -83,6 +83,7 @@ pub(super) fn read(
         }));
     }
 
+    steps.extend(response_steps::read(block)?);
     if let Some(inner) = block.block("rate_limit")? {
         steps.push(rate_limit(inner)?);
     }
@@ -119,7 +120,9 @@ fn rate_limit(mut block: Block<'_>) -> Result<Step, SettingsError> {
         requests,
         period: block.optional("period")?.unwrap_or(Duration::from_secs(1)),
         burst: block.optional("burst")?.unwrap_or(requests),
-        per: block.optional("per")?.unwrap_or(LimitKey::Client),
+        per: block
+            .optional("per")?
+            .unwrap_or(LimitKey::Address(AddressSource::Client)),
     };
     block.finish()?;
     Ok(Step::RateLimit(limit))
@@ -177,6 +180,7 @@ fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
         request_headers: names(block.list("request_headers")?),
         response_headers: names(block.list("response_headers")?),
         response_headers_pattern: None,
+        response_cookies: block.list("response_cookies")?,
         skips_verify: block.flag("skip_verify")?,
     };
     block.finish()?;
@@ -292,7 +296,7 @@ impl Setting for LimitKey {
 
     fn read(value: &Value) -> Option<LimitKey> {
         match value.as_str()? {
-            "client" => Some(LimitKey::Client),
+            "client" => Some(LimitKey::Address(AddressSource::Client)),
             "host" => Some(LimitKey::Host),
             "route" => Some(LimitKey::Route),
             other => {

@@ -54,7 +54,7 @@ pub(super) fn check_parts(parts: &[Part], settings: &TagSettings) -> Result<(), 
     parts.iter().try_for_each(|part| match part {
         Part::Closed(problem) => Err(problem.clone()),
         Part::Step(step) => check_step(step, settings),
-        Part::Middleware(_) => Ok(()),
+        Part::Middleware(_) | Part::ErrorPages(_) => Ok(()),
     })
 }
 
@@ -151,20 +151,23 @@ pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Prob
 /// only for hosts of its own: otherwise it would hide the routes of other services.
 fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) -> bool {
     let written = std::mem::take(&mut route.listeners);
+    let mut unsuitable = Vec::new();
     for name in &written {
-        match settings
-            .listener(name)
-            .filter(|listener| listener.carries(route.transport))
-        {
-            Some(listener) => route.listeners.push(listener.name.clone()),
+        match settings.listener(name) {
+            Some(listener) if listener.carries(route.transport) => {
+                route.listeners.push(listener.name.clone());
+            }
+            Some(_) => unsuitable.push(Problem::UnknownListener(name.clone())),
             None => problems.push(Problem::UnknownListener(name.clone())),
         }
     }
     route.listeners.order();
     route.listeners.dedup();
+    // Tags often list `web,websecure` for a router with `tls`, which only the second can serve.
     if !route.listeners.is_empty() {
         return true;
     }
+    problems.extend(unsuitable);
     if !settings
         .listeners
         .iter()

@@ -50,7 +50,7 @@ pub(super) fn of_copy(route: &Route) -> usize {
 
 /// Estimates the bytes that one use of a step in a route needs.
 pub(super) fn of_step(step: &Step) -> usize {
-    let server_bytes = if matches!(step, Step::ForwardAuth(_)) {
+    let server_bytes = if matches!(step, Step::ForwardAuth(_) | Step::ErrorPages(_)) {
         BACKEND_BYTES
     } else {
         0
@@ -80,6 +80,7 @@ fn of_parts(parts: &[Part]) -> usize {
     let heap_bytes = |part: &Part| match part {
         Part::Step(step) => step.heap_bytes(),
         Part::Middleware(Reference::Catalog(name) | Reference::Operator(name)) => of_text(name),
+        Part::ErrorPages(pages) => Step::ErrorPages(pages.clone()).heap_bytes(),
         Part::Closed(problem) => problem.to_string().len(),
     };
     size_of_val(parts) + parts.iter().map(heap_bytes).sum::<usize>()
@@ -101,7 +102,7 @@ fn of_condition(condition: &Condition) -> usize {
             ValueMatch::Exact(text) => of_text(text),
             ValueMatch::Present | ValueMatch::Regex(_) => 0,
         },
-        Condition::Client(networks) => size_of_val(networks.as_slice()),
+        Condition::Client(networks) | Condition::Peer(networks) => size_of_val(networks.as_slice()),
         Condition::All(parts) | Condition::Any(parts) => parts.iter().map(of_condition).sum(),
         Condition::Not(inner) => of_condition(inner),
     };

@@ -39,7 +39,8 @@ use self::service::Service;
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
 use crate::model::{
-    BackendKey, Connection, Origin, Redirect, Request, Route, Step, Warning, challenge_token,
+    AddressSource, BackendKey, Connection, Origin, Redirect, Request, Route, Step, Warning,
+    challenge_token,
 };
 use crate::settings::Settings;
 
@@ -300,6 +301,11 @@ impl Table {
             || self
                 .usage
                 .asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
+    }
+
+    /// True if all routes that name this host refuse TLS 1.2, so that the handshake can refuse it.
+    pub fn needs_tls13(&self, server_name: &str) -> bool {
+        self.usage.needs_tls13(server_name)
     }
 
     pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
@@ -631,7 +637,7 @@ fn guard_removed_listener(middlewares: &Route, settings: &Settings) -> Option<Ro
         return None;
     }
     Some(Route {
-        steps: vec![Step::Allow(Vec::new())],
+        steps: vec![Step::Allow(Vec::new(), AddressSource::Client)],
         ..middlewares.clone()
     })
 }

@@ -14,8 +14,8 @@ use super::names::{Definition, Name, Names, Suppliers, Undefined};
 use super::service::Service;
 use super::{claims, footprint};
 use crate::model::{
-    Action, BackendKey, Declarations, DeclaredRoute, Effect, Middleware, Part, Problem,
-    ProtectionId, Reference, Route, Step, Target, Warning,
+    Action, BackendKey, Declarations, DeclaredRoute, Effect, ErrorPages, Middleware, Part, Problem,
+    ProtectionId, Reference, Route, Step, Subset, Target, Warning,
 };
 use crate::settings::{Settings, likely_mistakes};
 
@@ -86,6 +86,8 @@ struct Resolver<'a> {
     foreign_names: SortedSet<Name>,
     /// Of the current route.
     parts_left: usize,
+    /// The problems of the current route that do not keep it from serving.
+    lesser_problems: Vec<Problem>,
     budget: Budget,
 }
 
@@ -313,6 +315,7 @@ impl<'a> Resolver<'a> {
             suppliers,
             foreign_names: SortedSet::new(),
             parts_left: 0,
+            lesser_problems: Vec::new(),
             budget: Budget::new(allowance_bytes),
         }
     }
@@ -340,6 +343,9 @@ impl<'a> Resolver<'a> {
                 assessment.add_refused_route(&route, refusal.problem.clone());
             }
             warnings.extend(route_warnings);
+            for problem in self.lesser_problems.drain(..) {
+                warnings.insert(route.warning(problem, Effect::Served));
+            }
         }
 
         let keeps_copy = conflicts::prefer_tls_routers(&mut routes, self.settings, &mut warnings);
@@ -351,6 +357,11 @@ impl<'a> Resolver<'a> {
         let profile = ProtectionProfile::of(&routes, declarations.has_unreadable_route());
         for Candidate { route, .. } in &mut routes {
             limit_backends(&mut route.action, self.service_name, profile.id);
+            for step in &mut route.steps {
+                if let Step::ErrorPages(pages) = step {
+                    limit_backend(&mut pages.backend, self.service_name, profile.id);
+                }
+            }
         }
         Ok(ResolvedVersion {
             own: VersionRoutes { routes, profile },
@@ -384,7 +395,7 @@ impl<'a> Resolver<'a> {
         let expanded = self.expand(&declared.parts, Some(own), &mut steps);
         let action = expanded.and_then(|()| match &declared.target {
             Target::Action(action) => Ok(action.clone()),
-            Target::Service(name) => self.action(name, own),
+            Target::Service(name) => self.action(name, Some(own)),
         });
         Route {
             origin: declared.origin.clone(),
@@ -419,6 +430,12 @@ impl<'a> Resolver<'a> {
                     claims::check_step(step, &self.settings.tags)?;
                     self.copy(step, steps)?;
                 }
+                Part::ErrorPages(pages) => match self.error_pages(pages, own) {
+                    Ok(step) => self.copy(&step, steps)?,
+                    Err(problem) => self
+                        .lesser_problems
+                        .push(Problem::NoErrorPages(problem.into())),
+                },
                 Part::Middleware(Reference::Operator(name)) => {
                     let unknown = || Problem::UnknownOperatorMiddleware(name.clone());
                     let settings = self.settings;
@@ -459,11 +476,31 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
-        if let Some(action) = own.services.get(name) {
+    /// Looks up the Traefik service that serves error pages.
+    fn error_pages(
+        &mut self,
+        declared: &ErrorPages,
+        own: Option<&'a Declarations>,
+    ) -> Result<Step, Problem> {
+        let name = &declared.backend.service;
+        let action = self.action(name, own)?;
+        claims::check_action(&action)?;
+        let backend = action.backends().next();
+        let backend = backend.ok_or_else(|| Problem::UnknownService(name.clone()))?;
+        if backend.is_mesh && self.settings.mesh_service.is_none() {
+            return Err(Problem::NeedsSetting("mesh_service"));
+        }
+        Ok(Step::ErrorPages(Box::new(ErrorPages {
+            backend: backend.clone(),
+            ..declared.clone()
+        })))
+    }
+
+    fn action(&mut self, name: &str, own: Option<&'a Declarations>) -> Result<Action, Problem> {
+        if let Some(action) = own.and_then(|own| own.services.get(name)) {
             return Ok(action.clone());
         }
-        if let Some(of_other_version) = self.services.get(name).copied() {
+        if let Some(of_other_version) = own.and(self.services.get(name).copied()) {
             let mut action = of_other_version.clone();
             limit_backends(&mut action, self.service_name, ProtectionId::UNPROTECTED);
             return Ok(action);
@@ -492,9 +529,13 @@ fn limit_backends(action: &mut Action, service: &str, id: ProtectionId) {
         return;
     };
     for split in &mut forward.splits {
-        if split.backend.service == service {
-            split.backend.protection.get_or_insert(id);
-        }
+        limit_backend(&mut split.backend, service, id);
+    }
+}
+
+fn limit_backend(key: &mut BackendKey, service: &str, id: ProtectionId) {
+    if key.service == service && matches!(key.subset, Subset::Declared(_)) {
+        key.protection.get_or_insert(id);
     }
 }
 

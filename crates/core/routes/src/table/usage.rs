@@ -29,6 +29,7 @@ struct HostUsage {
     all: isize,
     with_acme: isize,
     with_client_certificate: isize,
+    with_tls13: isize,
     /// Only the routes for all listeners.
     https: HttpsRoutes,
     /// The routes that name their listeners, by listener.
@@ -119,6 +120,11 @@ impl Usage {
             || parents.any(|parent| asks(&format!("*{parent}")))
     }
 
+    pub fn needs_tls13(&self, name: &str) -> bool {
+        let usage = self.hosts.get(&name.to_ascii_lowercase());
+        usage.is_some_and(|usage| usage.with_tls13 == usage.all)
+    }
+
     pub fn https_routes(&self, listener: &str, name: &str) -> HttpsRoutes {
         let Some(usage) = self.hosts.get(name) else {
             return HttpsRoutes::default();
@@ -162,6 +168,7 @@ impl Usage {
         }
         usage.placed_https.retain(|(_, routes)| routes.all != 0);
         usage.all += step;
+        usage.with_tls13 += step * isize::from(route.tls.needs_tls13);
         usage.with_acme += step * isize::from(host.wants_acme);
         usage.with_client_certificate += step * isize::from(host.asks_client_certificate);
         if route.listeners.is_empty() && !route.transport.is_tcp() {

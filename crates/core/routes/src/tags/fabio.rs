@@ -19,9 +19,9 @@ use super::reader::{
     ROUTING_TAG_BYTES_MAX, Reader, invalid, is_host_name, is_host_name_char, shortened, too_long,
 };
 use crate::model::{
-    Action, BackendKey, Condition, DeclaredRoute, Effect, Forward, HostHeader, InstanceProtocol,
-    Origin, Part, Priority, Problem, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget,
-    Reference, Rewrite, Share, Split, Step, Subset, Target, TlsNeeds, Transport,
+    Action, AddressSource, BackendKey, Condition, DeclaredRoute, Effect, Forward, HostHeader,
+    InstanceProtocol, Origin, Part, Priority, Problem, ProxyProtocol, Redirect, RedirectStatus,
+    RedirectTarget, Reference, Rewrite, Share, Split, Step, Subset, Target, TlsNeeds, Transport,
 };
 use crate::settings::TagSettings;
 
@@ -38,6 +38,7 @@ struct Source<'a> {
 struct RouteOptions {
     /// True for `proto=tcp` or `proto=tcp+sni`.
     has_tcp_proto: bool,
+    is_grpc: bool,
     backend: BackendKey,
     /// The checks that can turn a request away before the authentication in `auth`, namely the IP
     /// allow and deny lists. The list also has a `Part::Closed` for each bad option that makes the
@@ -153,6 +154,15 @@ fn build_route(
     options.check_against_transport(reader, subject, is_tcp);
 
     let host = host_condition(reader, subject, source.host)?;
+    if options.is_grpc && !source.host.is_empty() {
+        let difference = "the host is compared with a call's authority, and not with its metadata \
+                          dsthost, so set the authority in the client";
+        let problem = Problem::Differs {
+            option: "proto".to_owned(),
+            difference: difference.to_owned(),
+        };
+        reader.warn(subject, problem, Effect::Served);
+    }
     let path = if source.path.is_empty() {
         "/"
     } else {
@@ -252,9 +262,10 @@ impl RouteOptions {
     fn add(&mut self, word: &str) -> Result<(), Problem> {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
-            "allow" => self
-                .guards
-                .push(Part::Step(Step::Allow(parse_networks(name, value)?))),
+            "allow" => self.guards.push(Part::Step(Step::Allow(
+                parse_networks(name, value)?,
+                AddressSource::Client,
+            ))),
             "deny" => self
                 .guards
                 .push(Part::Step(Step::Deny(parse_networks(name, value)?))),
@@ -280,11 +291,18 @@ impl RouteOptions {
                 self.backend.host = HostHeader::Fixed(value.to_owned());
             }
             "host" => return Err(expected(name, "a host name, or dst")),
+            "proto" if matches!(value, "grpc" | "grpcs") => {
+                self.is_grpc = true;
+                self.backend.protocol = if value == "grpc" {
+                    InstanceProtocol::H2c
+                } else {
+                    InstanceProtocol::Https
+                };
+            }
             "proto" => match value {
                 "tcp" | "tcp+sni" => self.has_tcp_proto = true,
                 "http" => self.backend.protocol = InstanceProtocol::Http,
-                "grpc" => self.backend.protocol = InstanceProtocol::H2c,
-                "https" | "grpcs" => self.backend.protocol = InstanceProtocol::Https,
+                "https" => self.backend.protocol = InstanceProtocol::Https,
                 _ => return Err(expected(name, "http, https, grpc, grpcs or tcp")),
             },
             "register" | "grpcservername" => return Err(Problem::Unsupported(name.to_owned())),

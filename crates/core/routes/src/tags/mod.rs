@@ -22,7 +22,7 @@ pub fn read(
     settings: &Settings,
     budget: PatternBudget<'_>,
 ) -> Result<Declarations, Problem> {
-    let reader = Reader::new(service, &settings.tags, budget);
+    let reader = Reader::new(service, settings, budget);
     let mut declared = Declarations::default();
     let routing_tag_count = tags
         .iter()

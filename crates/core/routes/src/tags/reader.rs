@@ -3,14 +3,19 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use crate::model::{Declarations, Effect, Pattern, Problem, Warning};
-use crate::settings::TagSettings;
+use ipnet::IpNet;
+use tribune_sorted::SortedMap;
+
+use crate::model::{AddressSource, CallOptions, Declarations, Effect, Pattern, Problem, Warning};
+use crate::settings::{Settings, TagSettings};
 
 /// Collects the warnings and the regular expressions while the tags of one instance are read.
 pub(super) struct Reader<'a> {
     pub service: &'a str,
     pub settings: &'a TagSettings,
+    pub transports: &'a SortedMap<String, Arc<CallOptions>>,
     warnings: RefCell<Vec<Warning>>,
     patterns: RefCell<BTreeSet<Pattern>>,
     /// How often `pattern` was called, including for repeated and invalid expressions.
@@ -30,14 +35,11 @@ pub struct PatternBudget<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(
-        service: &'a str,
-        settings: &'a TagSettings,
-        budget: PatternBudget<'a>,
-    ) -> Reader<'a> {
+    pub fn new(service: &'a str, settings: &'a Settings, budget: PatternBudget<'a>) -> Reader<'a> {
         Reader {
             service,
-            settings,
+            settings: &settings.tags,
+            transports: &settings.transports,
             warnings: RefCell::default(),
             patterns: RefCell::default(),
             pattern_count: Cell::new(0),
@@ -60,6 +62,28 @@ impl<'a> Reader<'a> {
             problem,
             effect,
         });
+    }
+
+    /// Returns the address that Traefik's tags test if they have no `ipStrategy`.
+    pub fn default_address(&self) -> AddressSource {
+        let chosen = self.settings.traefik_client_address.clone();
+        chosen.unwrap_or_default()
+    }
+
+    /// Returns a warning if `networks` contains a trusted proxy, and the operator has not chosen
+    /// the address to test. Traefik would admit everybody who comes through that proxy.
+    pub fn unclear_address(&self, option: &str, networks: &[IpNet]) -> Option<Problem> {
+        let overlaps = |proxy: &IpNet| {
+            let mut listed = networks.iter();
+            listed.any(|network| network.contains(proxy) || proxy.contains(network))
+        };
+        let has_proxy = self.settings.trusted_proxies.iter().any(overlaps);
+        let difference = "it tests the client behind a trusted proxy, while Traefik tests the \
+                          proxy; choose with the balancer's setting traefik_client_address";
+        (has_proxy && self.settings.traefik_client_address.is_none()).then(|| Problem::Differs {
+            option: shortened(option),
+            difference: difference.to_owned(),
+        })
     }
 
     /// Compiles the regular expression `text`, or reuses an earlier compilation of it. `option` is

@@ -18,6 +18,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 
+use super::encoding::{BodyEncoder, EncodedBody};
 use super::head::headers::prepare_response;
 use super::http1::Http1Error;
 use super::instance::errors::BoxError;
@@ -51,6 +52,8 @@ pub enum ResponseBody {
         /// True if this is a gRPC call whose client has not received a status yet.
         needs_status: bool,
     },
+    /// A body from an instance that passes through an encoder.
+    Encoded(Box<EncodedBody<ResponseBody>>),
     /// The body has failed, and the next poll returns this error.
     Failed(BoxError),
 }
@@ -90,6 +93,12 @@ impl ResponseBody {
         } else {
             ResponseBody::Text(Some(text))
         }
+    }
+
+    #[cold]
+    pub fn encode(&mut self, encoder: Box<dyn BodyEncoder>) {
+        let inner = std::mem::take(self);
+        *self = ResponseBody::Encoded(Box::new(EncodedBody::new(inner, encoder)));
     }
 
     /// Reads the whole body into memory. Returns `None` if it is longer than `bytes_max`.
@@ -143,7 +152,7 @@ impl ResponseBody {
     fn needs_grpc_status(&self) -> bool {
         match self {
             ResponseBody::Instance { needs_status, .. } => *needs_status,
-            ResponseBody::Text(_) | ResponseBody::Failed(_) => false,
+            ResponseBody::Text(_) | ResponseBody::Encoded(_) | ResponseBody::Failed(_) => false,
         }
     }
 
@@ -383,6 +392,7 @@ impl Body for ResponseBody {
                 needs_status,
                 ..
             } => ensure_grpc_status(ready!(body.inflow.poll_frame(context)), needs_status),
+            ResponseBody::Encoded(body) => return body.poll_frame(context),
             ResponseBody::Failed(error) => {
                 // The error cannot be cloned, so any later poll gets a placeholder.
                 let error = std::mem::replace(error, "it has failed".into());
@@ -418,6 +428,7 @@ impl Body for ResponseBody {
                 needs_status,
                 ..
             } => body.inflow.is_end_stream() && !needs_status,
+            ResponseBody::Encoded(body) => body.is_end_stream(),
             ResponseBody::Failed(_) => false,
         }
     }
@@ -433,7 +444,7 @@ impl Body for ResponseBody {
                 body: InstanceBody::Http2(body),
                 ..
             } => body.inflow.bytes_left(),
-            ResponseBody::Failed(_) => None,
+            ResponseBody::Encoded(_) | ResponseBody::Failed(_) => None,
         };
         length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }

@@ -254,18 +254,33 @@ impl Worker {
                 (answer, problem)
             }
         };
+        if let Some(exchange) = &exchange
+            && let Some(substitute) = exchange.substitute(answer.response.status())
+        {
+            let context = RequestContext {
+                routed: &self.routed,
+                client,
+                interim: &interim,
+                exchange: &OnceCell::new(),
+                body: &body,
+                progress: &progress,
+            };
+            let original = answer.response.headers();
+            if let Some(page) = Box::pin(context.fetch_substitute(*substitute, original)).await {
+                exchange.note_substituted();
+                answer = Answer {
+                    ends_connection: has_unread_input,
+                    ..Answer::new(page.0.map(ResponseBody::text))
+                };
+            }
+        }
         tracing::debug!(
             request = progress.number,
             status = answer.response.status().as_u16(),
             "sending the response to the client"
         );
-        // The request's observer may still edit the response's headers.
         if let Some(exchange) = &exchange {
-            exchange.answer(
-                answer.response.status(),
-                answer.response.headers_mut(),
-                &problem,
-            );
+            show_to_observer(&mut answer.response, &**exchange, &problem);
         }
         answer.watchers = Watchers { exchange, served };
         answer
@@ -395,6 +410,18 @@ impl Worker {
         };
         spawn_boxed(self.connections.track_future(tunnel));
         Ok(Response::from_parts(head, ResponseBody::default()))
+    }
+}
+
+/// Lets the request's observer edit the headers of its response, and encode the body.
+fn show_to_observer(response: &mut Response<ResponseBody>, exchange: &dyn Exchange, problem: &str) {
+    let status = response.status();
+    exchange.answer(status, response.headers_mut(), problem);
+    if matches!(response.body(), ResponseBody::Instance { .. }) {
+        let body_bytes = response.body().size_hint().exact();
+        if let Some(encoder) = exchange.encoder(status, response.headers_mut(), body_bytes) {
+            response.body_mut().encode(encoder);
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod body;
 mod connection;
+mod encoding;
 mod head;
 mod http;
 mod http1;

@@ -87,13 +87,19 @@ impl Progress {
         response: &Response<B>,
         version: Version,
     ) -> Option<Arc<Tally>> {
+        let tally = self.tally.take()?;
         let status = response.status();
+        tally.count_status(status);
         if is_failure_status(status) {
-            self.end_as_failed(|| self.fault_of_status(status));
-        } else if version == Version::HTTP_2 && is_grpc_unavailable(response.headers()) {
-            self.end_as_failed(Fault::grpc_unavailable);
+            tally.count_failed(self.fault_of_status(status));
+            return None;
         }
-        self.end_as_served()
+        if version == Version::HTTP_2 && is_grpc_unavailable(response.headers()) {
+            tally.count_failed(Fault::grpc_unavailable());
+            return None;
+        }
+        tally.count_served();
+        Some(tally)
     }
 
     /// Like [`Progress::end_with_response`], for a response whose body may still break off.
@@ -117,6 +123,7 @@ impl Progress {
         let Some(tally) = self.tally.take() else {
             return;
         };
+        tally.count_status(refusal.status);
         match refusal.fault() {
             Some(fault) => tally.count_failed(fault),
             None => tally.count_served(),
@@ -152,6 +159,7 @@ impl Progress {
         self.wait.set(Some(wait));
     }
 
+    #[cold]
     fn fault_of_status(&self, status: StatusCode) -> Fault {
         let text = match self.wait.take() {
             Some(Wait { instance, .. }) => {
@@ -163,13 +171,6 @@ impl Progress {
             None => format!("the response was {status}"),
         };
         Fault::new(FaultKind::Status(status.as_u16()), text)
-    }
-
-    #[cold]
-    fn end_as_failed(&self, fault: impl FnOnce() -> Fault) {
-        if let Some(tally) = self.tally.take() {
-            tally.count_failed(fault());
-        }
     }
 }
 

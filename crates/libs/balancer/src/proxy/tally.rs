@@ -18,6 +18,9 @@ pub use tribune_balancer_core::fault::FaultKind;
 /// Abandoned requests have failed once there are this many without a served request among them.
 const ABANDONED_IN_A_ROW_MIN: u64 = 3;
 
+/// The most statuses that one tally tells apart, because an instance can invent hundreds.
+const STATUSES_MAX: usize = 64;
+
 /// Counts the requests or TCP connections of one route or service.
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -26,6 +29,10 @@ pub struct Tally {
     sample_number: AtomicU64,
     failed: Mutex<Failed>,
     abandoned: Mutex<Abandoned>,
+    /// The running total of the responses with status 200. It is kept apart from the others, so
+    /// that most requests need no lock.
+    ok_responses: AtomicU64,
+    other_responses: Mutex<Vec<(StatusCode, u64)>>,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +58,35 @@ impl Tally {
     #[inline]
     pub fn count_served(&self) {
         self.served.fetch_add(1, Relaxed);
+    }
+
+    /// Counts the status of a response. Unlike the other counts, `take` does not reset this one.
+    #[inline]
+    pub fn count_status(&self, status: StatusCode) {
+        if status == StatusCode::OK {
+            self.ok_responses.fetch_add(1, Relaxed);
+        } else {
+            self.count_other_status(status);
+        }
+    }
+
+    fn count_other_status(&self, status: StatusCode) {
+        let mut counts = self.other_responses();
+        if let Some((_, count)) = counts.iter_mut().find(|(known, _)| *known == status) {
+            *count += 1;
+        } else if counts.len() < STATUSES_MAX {
+            counts.push((status, 1));
+        }
+    }
+
+    /// Returns how many responses have had each status, since this tally was created.
+    pub fn statuses(&self) -> Vec<(StatusCode, u64)> {
+        let mut counts = self.other_responses().clone();
+        let ok_count = self.ok_responses.load(Relaxed);
+        if ok_count > 0 {
+            counts.push((StatusCode::OK, ok_count));
+        }
+        counts
     }
 
     pub fn count_failed(&self, fault: Fault) {
@@ -108,6 +144,12 @@ impl Tally {
 
     fn failed(&self) -> MutexGuard<'_, Failed> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn other_responses(&self) -> MutexGuard<'_, Vec<(StatusCode, u64)>> {
+        self.other_responses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn abandoned(&self) -> MutexGuard<'_, Abandoned> {

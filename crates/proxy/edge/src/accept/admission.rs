@@ -49,6 +49,8 @@ const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
 const WARNING_INTERVAL_S: u64 = 60;
 /// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
+/// The same with the alert `protocol_version`.
+const PROTOCOL_VERSION: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,
@@ -94,6 +96,8 @@ enum Rejection {
     NoCertificate,
     #[error("its route needs a client certificate")]
     NoClientCertificate,
+    #[error("its route needs TLS 1.3")]
+    OldTls,
     #[error("it has only asked for the answer to an ACME challenge")]
     Challenge,
     #[error("handshake_timeout has expired")]
@@ -271,7 +275,27 @@ impl NewConnection<'_> {
             TlsHandling::DecryptForTcp(entry) => Some(entry),
             TlsHandling::DecryptForHttp => None,
         };
+        if !offers_tls13(&hello.accepted.client_hello())
+            && self.needs_tls13(tcp_route.as_deref(), &server_name)
+        {
+            self.start.refuse(&PROTOCOL_VERSION).await?;
+            return Err(Rejection::OldTls);
+        }
         self.terminate_tls(hello, &server_name, tcp_route).await
+    }
+
+    /// True if every route that the connection can take refuses TLS 1.2.
+    fn needs_tls13(&self, tcp_route: Option<&Entry>, server_name: &str) -> bool {
+        match tcp_route {
+            Some(entry) => entry.route.tls.needs_tls13,
+            None => self
+                .port
+                .shared
+                .routing
+                .load()
+                .table
+                .needs_tls13(server_name),
+        }
     }
 
     /// Decides what to do with a TLS connection, given the TCP route that matches it, if any.
@@ -409,6 +433,10 @@ impl NewConnection<'_> {
         let session = match tcp_route {
             // Over HTTP, the client certificate is checked against the route of each request.
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
+            Some(entry) if handshake.is_too_old_for(&entry.route) => {
+                stream.shutdown().await?;
+                return Err(Rejection::OldTls);
+            }
             Some(entry) if needs_certificate(&routing, &entry.route) && !is_authenticated => {
                 stream.shutdown().await?;
                 return Err(Rejection::NoClientCertificate);
@@ -430,6 +458,14 @@ impl NewConnection<'_> {
         admitted.set_lifetime(lifetime);
         Ok(admitted)
     }
+}
+
+/// True if a client offers a cipher suite of TLS 1.3. The first byte of each of those is 0x13.
+///
+/// Source: RFC 8446, appendix B.4.
+fn offers_tls13(hello: &ClientHello<'_>) -> bool {
+    let mut suites = hello.cipher_suites().iter();
+    suites.any(|suite| u16::from(*suite) >> 8 == 0x13)
 }
 
 /// Returns true if a client offers HTTP/2 without HTTP/1.1. Such a client, as for gRPC, hangs up

@@ -6,11 +6,13 @@
 //!
 //! `FamilyKey::of` chooses the `Security`, and `build_tls` turns it into TLS settings. The
 //! handshake's server name is the first that exists of: the mesh's name for the service,
-//! `instance_server_name`, a name from a service tag, and the instance's own host.
+//! the transport's name, `instance_server_name`, a name from a service tag, and the instance's own
+//! host.
 
 use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -24,7 +26,9 @@ use tribune_balancer::route::BY_HOST;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_client::tls::{Credentials, TlsError, TlsFiles};
-use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProtocol, Subset};
+use tribune_routes::model::{
+    BackendKey, CallOptions, HostHeader, InstanceProtocol, ProxyProtocol, Subset,
+};
 
 use crate::accept::proxy_protocol;
 use crate::config::Config;
@@ -61,6 +65,7 @@ struct FamilyKey {
     /// the mesh, and only if the setting `instance_server_name` is empty.
     tagged_server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
+    call_options: CallOptions,
     /// True for a server outside the catalog, such as an authentication server. The load balancer's
     /// timeouts and TLS settings for service instances do not apply to it.
     is_external: bool,
@@ -263,9 +268,9 @@ impl Families {
         // Cache only the TLS settings for catalog instances outside the mesh. They differ in
         // nothing but whether certificates are verified, so that flag is the key of the cache. It
         // would not suffice for the mesh, where the settings depend on the service, or for servers
-        // outside the catalog, which have a separate set of trusted roots.
+        // outside the catalog and transports with files, which have their own trusted roots.
         let verifies = match family_key.security {
-            Security::Tls { verifies } if !family_key.is_external => verifies,
+            Security::Tls { verifies } if !family_key.has_own_credentials() => verifies,
             _ => return build_tls(&self.config, family_key),
         };
         if let Some(tls) = self.instance_tls.get(&verifies) {
@@ -284,6 +289,10 @@ impl Families {
 }
 
 impl FamilyKey {
+    fn has_own_credentials(&self) -> bool {
+        self.is_external || self.call_options.has_files()
+    }
+
     /// Describes how a backend connects to a server outside the catalog. Backends with equal
     /// results share their settings and connection pools.
     fn external(has_tls: bool, verifies: bool) -> FamilyKey {
@@ -308,13 +317,15 @@ impl FamilyKey {
             InstanceProtocol::Https => true,
         };
         let service = key.service.clone();
+        let call_options = key.call_options.as_deref().cloned().unwrap_or_default();
+        let skips_verify = key.skips_verify || call_options.skips_verify;
         let security = if key.is_mesh {
             Security::Mesh {
                 service: service.clone(),
             }
         } else if has_tls {
             Security::Tls {
-                verifies: !key.skips_verify && !balancer.instance_skip_verify,
+                verifies: !skips_verify && !balancer.instance_skip_verify,
             }
         } else {
             Security::Plain
@@ -330,6 +341,7 @@ impl FamilyKey {
             },
             is_http2: key.protocol == InstanceProtocol::H2c,
             proxy_protocol: key.proxy_protocol,
+            call_options,
             selected: match &key.subset {
                 Subset::Selected { tags, filter } if service != BY_HOST => Some(Selected {
                     service,
@@ -361,12 +373,17 @@ impl FamilyKey {
         } else {
             Protocol::Http
         };
-        let name = self
-            .tagged_server_name
+        let options = &self.call_options;
+        let name = options
+            .server_name
             .as_ref()
-            .unwrap_or(&balancer.instance_server_name);
-        let instance_server_name = name.clone();
+            .or(self.tagged_server_name.as_ref());
+        let instance_server_name = name.unwrap_or(&balancer.instance_server_name).clone();
+        let or_default = |own: Option<Duration>, default| own.map_or(default, GoDuration::from);
         LoadBalancer {
+            connect_timeout: or_default(options.connect_timeout, balancer.connect_timeout),
+            response_timeout: or_default(options.response_timeout, balancer.response_timeout),
+            request_timeout: or_default(options.request_timeout, balancer.request_timeout),
             service,
             tags,
             filter,
@@ -407,7 +424,11 @@ fn build_tls(config: &Config, family_key: &FamilyKey) -> Result<Option<FamilyTls
         Security::Tls { verifies } if family_key.is_external => {
             Credentials::load(&TlsFiles::default())?.client_config(verifies)
         }
-        Security::Tls { verifies } => config.instance_roots.client_config(verifies),
+        Security::Tls { verifies } => {
+            let own = config.transports.credentials(&family_key.call_options);
+            own.unwrap_or(&config.instance_roots)
+                .client_config(verifies)
+        }
     };
     if family_key.security == (Security::Tls { verifies: true }) {
         // A resumed session would rely on an earlier certificate, which may have expired.

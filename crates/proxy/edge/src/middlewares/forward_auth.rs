@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, SET_COOKIE};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
@@ -25,25 +25,12 @@ use tribune_balancer::proxy::router::{Dispatch, HeaderChange, now};
 use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
-use super::headers::{X_REAL_IP, are_alike, remove_if, set};
+use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, remove_if, set};
 use crate::backends::{Backends, Slot};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
-
-/// Headers that apply to a single HTTP message. They are neither sent to the authentication server
-/// nor copied from its response.
-const PER_MESSAGE_HEADERS: [&str; 8] = [
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 
 /// The headers with which the load balancer describes where a request came from. They are sent to
 /// the authentication server even if the setting `request_headers` does not list them.
@@ -140,6 +127,7 @@ impl ForwardAuth {
     /// Asks the authentication server about a request, and copies the configured headers from its
     /// response into the request. If the server's status is not 2xx, the request must not
     /// continue, and this returns the server's response for the client, such as a login page.
+    /// Otherwise this returns the server's `Set-Cookie` values that the client should get.
     ///
     /// # Errors
     /// Returns 503 if the server does not respond, and 400 for a path that the server and an
@@ -149,7 +137,7 @@ impl ForwardAuth {
         head: &mut Parts,
         client: IpAddr,
         dispatch: Dispatch<'_>,
-    ) -> Result<ControlFlow<Reply>, Refusal> {
+    ) -> Result<ControlFlow<Reply, Vec<HeaderValue>>, Refusal> {
         let target = resolve_target(head)?;
         let server = self
             .server
@@ -175,7 +163,14 @@ impl ForwardAuth {
                 HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);
             }
         }
-        Ok(ControlFlow::Continue(()))
+        let cookies = response.headers().get_all(SET_COOKIE).into_iter();
+        let for_client = cookies.filter(|cookie| self.is_for_client(cookie));
+        Ok(ControlFlow::Continue(for_client.cloned().collect()))
+    }
+
+    fn is_for_client(&self, cookie: &HeaderValue) -> bool {
+        let mut names = self.settings.response_cookies.iter();
+        names.any(|name| cookie_name(cookie) == name.as_bytes())
     }
 
     /// Builds the request to the authentication server.

@@ -1,7 +1,7 @@
 //! Reads and changes the headers of requests and responses for the steps of a route.
 
 use hyper::HeaderMap;
-use hyper::header::{FORWARDED, HOST, HeaderName, HeaderValue};
+use hyper::header::{FORWARDED, HOST, HeaderName, HeaderValue, VARY};
 use tribune_balancer::proxy::is_spelling_of;
 use tribune_balancer::proxy::router::HeaderChange;
 use tribune_routes::model::{HeaderAction, HeaderEdit};
@@ -120,6 +120,21 @@ pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue)
     drop(headers.try_insert(name, value));
 }
 
+/// Tells caches that a response depends on the request header `name`.
+pub(crate) fn add_to_vary(headers: &mut HeaderMap, name: &'static str) {
+    let values = headers.get_all(VARY).into_iter();
+    let mut listed = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    if !listed.any(|other| other.trim_ascii().eq_ignore_ascii_case(name.as_bytes())) {
+        drop(headers.try_append(VARY, HeaderValue::from_static(name)));
+    }
+}
+
+/// Returns the name of the cookie in a value of `Set-Cookie`.
+pub(crate) fn cookie_name(cookie: &HeaderValue) -> &[u8] {
+    let name = cookie.as_bytes().split(|byte| *byte == b'=').next();
+    name.unwrap_or_default().trim_ascii()
+}
+
 pub(crate) fn host_of(headers: &HeaderMap) -> &str {
     headers
         .get(HOST)
@@ -135,6 +150,19 @@ pub(crate) fn port_header(port: u16) -> HeaderValue {
         other => HeaderValue::from(other),
     }
 }
+
+/// Headers that apply to a single HTTP message. They are not copied into a request that the
+/// balancer makes by itself, nor out of the response to one.
+pub(crate) const PER_MESSAGE_HEADERS: [&str; 8] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
 
 /// The headers whose information is repeated in the `Forwarded` header.
 const REPEATED_IN_FORWARDED: [&str; 3] =

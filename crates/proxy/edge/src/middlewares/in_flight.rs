@@ -24,7 +24,7 @@ const RETRY_AFTER_S: i32 = 1;
 
 /// One in-flight limit of a route, with its current counts.
 pub(crate) struct InFlight {
-    limit: InFlightLimit,
+    pub limit: InFlightLimit,
     counter: Arc<Counter>,
 }
 

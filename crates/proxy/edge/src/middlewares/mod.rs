@@ -2,7 +2,10 @@
 //! a redirect, a rate limit or a login. `RequestHandler` takes a request through them.
 
 pub(crate) mod basic_auth;
+pub(crate) mod compression;
+pub(crate) mod cors;
 pub(crate) mod counters;
+pub(crate) mod error_pages;
 pub(crate) mod forward_auth;
 pub(crate) mod headers;
 pub(crate) mod in_flight;
@@ -17,10 +20,13 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::{Refusal, set_path};
-use tribune_routes::model::{LimitKey, Redirect, Rewrite, Rewritten, Route, Step};
+use tribune_routes::model::{
+    Compression, Cors, LimitKey, Redirect, Rewrite, Rewritten, Route, Step,
+};
 
 use self::basic_auth::{BasicAuth, UserFiles};
 use self::counters::Counters;
+use self::error_pages::ErrorPages;
 use self::forward_auth::ForwardAuth;
 use self::headers::{Edits, host_of};
 use self::in_flight::InFlight;
@@ -42,6 +48,9 @@ pub(crate) enum PlannedStep {
         bytes_max: u64,
     },
     Authentication(Authentication),
+    Cors(Box<Cors>),
+    Compress(Box<Compression>),
+    ErrorPages(Box<ErrorPages>),
     /// Refuses every request. This replaces an authentication step that could not be set up.
     Closed,
 }
@@ -68,7 +77,7 @@ impl PlannedStep {
             Step::Rewrite(rewrite) => PlannedStep::Rewrite(rewrite.clone()),
             Step::RequestHeaders(edits) => PlannedStep::RequestHeaders(Edits::of_request(edits)),
             Step::ResponseHeaders(edits) => PlannedStep::ResponseHeaders(Edits::new(edits)),
-            Step::Allow(_) | Step::Deny(_) => PlannedStep::Addresses(Box::new(step.clone())),
+            Step::Allow(..) | Step::Deny(_) => PlannedStep::Addresses(Box::new(step.clone())),
             Step::RateLimit(limit) => {
                 PlannedStep::RateLimit(RateLimit::new(limit, counters.of(route, position)))
             }
@@ -78,6 +87,11 @@ impl PlannedStep {
             Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit {
                 bytes_max: *bytes_max,
             },
+            Step::Cors(cors) => PlannedStep::Cors(cors.clone()),
+            Step::Compress(compression) => PlannedStep::Compress(Box::new(compression.clone())),
+            Step::ErrorPages(pages) => {
+                PlannedStep::ErrorPages(Box::new(ErrorPages::new(pages, backends)))
+            }
             Step::BasicAuth(auth) => {
                 let auth = BasicAuth::new(auth, origin, user_files);
                 PlannedStep::Authentication(Authentication::Basic(Box::new(auth)))
@@ -126,6 +140,7 @@ pub(crate) fn forbidden() -> Refusal {
 /// with the same key share one allowance. The hash is seeded randomly, so clients cannot predict
 /// it.
 ///
+/// `client` is the address that [`LimitKey::address_source`] asks for.
 /// If the limit is per header and the header is missing, the client's address is used. An IPv6 /64
 /// counts as one client, because one subscriber usually has the whole block.
 fn limit_key(per: &LimitKey, limit_id: u64, client: IpAddr, headers: &HeaderMap) -> u64 {
@@ -139,7 +154,7 @@ fn limit_key(per: &LimitKey, limit_id: u64, client: IpAddr, headers: &HeaderMap)
     };
     match per {
         LimitKey::Route => limit_id,
-        LimitKey::Client => by_client(),
+        LimitKey::Address(_) => by_client(),
         LimitKey::Host => {
             HASHER.hash_one((limit_id, host::name(host_of(headers)).to_ascii_lowercase()))
         }
@@ -157,7 +172,7 @@ mod tests {
     fn a_client_is_an_ipv4_address_or_an_ipv6_network() {
         let key = |client: &str| {
             limit_key(
-                &LimitKey::Client,
+                &LimitKey::Address(Default::default()),
                 1,
                 client.parse().unwrap(),
                 &HeaderMap::new(),

@@ -31,7 +31,7 @@ pub(crate) struct RateLimit {
     /// references. A rebuilt route that still matches the same requests then finds the same
     /// `Counter`, and so keeps its token buckets.
     _counter: Arc<Counter>,
-    per: LimitKey,
+    pub per: LimitKey,
     /// The time in which a bucket gains one token, which pays for one request.
     interval_ns: u64,
     /// The time that a token bucket needs to refill from one token to its full capacity.
@@ -162,7 +162,7 @@ mod tests {
                 requests,
                 period,
                 burst,
-                per: LimitKey::Client,
+                per: LimitKey::Address(Default::default()),
             },
             Arc::default(),
         )

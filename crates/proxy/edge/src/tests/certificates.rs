@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, HandshakeKind};
 use tribune_cert_store::Issuer;
-use tribune_client::tls::Credentials;
+use tribune_client::tls::{Credentials, TlsFiles, provider, roots};
 
 use super::instance::Speaks;
 use super::pki::{Ca, ask, is_refused, shake};
@@ -327,4 +327,68 @@ async fn the_host_of_a_fabio_tag_is_the_name_of_its_instances_in_tls() {
             assert_eq!(front.get(url, "").await.status, status, "{url} {name}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_route_can_refuse_tls_12() {
+    let ca = Ca::new(&["a.test", "b.test"]);
+    let web = Echo::start("web-1").await;
+    let routes = json!([
+        { "host": "a.test", "service": "web", "tls_min_version": "1.3" },
+        { "host": "b.test", "service": "web" },
+    ]);
+    let front = Front::start(json!({ "certificate_dir": ca.directory(), "routes": routes }));
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
+    let files = TlsFiles {
+        ca_file: Some(ca.file().into()),
+        ..TlsFiles::default()
+    };
+    let mut old_provider = rustls::crypto::CryptoProvider::clone(&provider());
+    old_provider
+        .cipher_suites
+        .retain(|suite| suite.tls13().is_none());
+    let old_client = ClientConfig::builder_with_provider(old_provider.into())
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .unwrap()
+        .with_root_certificates(roots(&files).unwrap().unwrap())
+        .with_no_client_auth();
+    let old_client = Arc::new(old_client);
+    let address = front.proxy.address();
+
+    let error = shake(&old_client, address, "a.test").await.unwrap_err();
+    assert!(error.to_string().contains("ProtocolVersion"), "{error}");
+    let mut stream = shake(&old_client, address, "b.test").await.unwrap();
+    assert_eq!(ask(&mut stream, "b.test/", "").await.status, 200);
+    assert_eq!(ask(&mut stream, "a.test/", "").await.status, 403);
+    let mut stream = shake(&ca.client(None), address, "a.test").await.unwrap();
+    assert_eq!(ask(&mut stream, "a.test/", "").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_transport_says_how_to_verify_an_instance() {
+    let ca = Ca::new(&[]);
+    let web = Echo::speaking("web-1", Speaks::Tls(ca.acceptor("web.test"))).await;
+    for (transport, status) in [
+        (
+            json!({ "ca_file": ca.file(), "server_name": "web.test" }),
+            200,
+        ),
+        (
+            json!({ "ca_file": ca.file(), "server_name": "other.test" }),
+            503,
+        ),
+        (json!({ "skip_verify": true }), 200),
+    ] {
+        let route = json!({ "service": "web", "instance_protocol": "https", "transport": "t" });
+        let front = Front::start(json!({ "routes": [route], "transports": { "t": transport } }));
+        let _watches = front.answer_watches(&[web.row("web", &[])]).await;
+        assert_eq!(front.get("a/", "").await.status, status, "{transport}");
+    }
+
+    let missing = json!({ "service": "web", "transports": { "t": { "ca_file": "missing.pem" } } });
+    let error = load(missing).err().unwrap().to_string();
+    assert!(
+        error.contains("transports.t") && error.contains("missing.pem"),
+        "{error}"
+    );
 }

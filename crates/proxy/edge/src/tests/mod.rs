@@ -10,6 +10,7 @@ mod listeners;
 mod logs;
 mod pki;
 mod protocols;
+mod responses;
 mod retries;
 mod steps;
 mod tags;

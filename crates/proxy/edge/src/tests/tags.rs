@@ -171,3 +171,43 @@ async fn a_client_keeps_its_instance_while_a_deployment_adds_a_protection() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_allow_list_tests_the_address_that_its_strategy_or_the_operator_chooses() {
+    let web = Echo::start("web").await;
+    let list = "traefik.http.middlewares.m.ipallowlist";
+    for (trusted, chosen, range, strategy, status) in [
+        ("127.0.0.1", "forwarded", "192.0.2.2", "depth=0", 200),
+        ("127.0.0.1", "forwarded", "127.0.0.1", "depth=0", 403),
+        ("127.0.0.1", "peer", "127.0.0.1", "depth=0", 200),
+        ("127.0.0.1", "peer", "192.0.2.1", "depth=2", 200),
+        ("127.0.0.1", "peer", "0.0.0.0/0", "depth=3", 403),
+        (
+            "127.0.0.1",
+            "peer",
+            "192.0.2.1",
+            "excludedips=192.0.2.2",
+            200,
+        ),
+        ("10.0.0.1", "peer", "0.0.0.0/0", "depth=1", 403),
+    ] {
+        let front = Front::start(json!({
+            "routes_from_tags": true,
+            "trusted_proxies": [trusted],
+            "traefik_client_address": chosen,
+        }));
+        let own = [
+            "traefik.http.routers.r.middlewares=m",
+            &format!("{list}.sourcerange={range}"),
+            &format!("{list}.ipstrategy.{strategy}"),
+        ];
+        front.register("web", &[web.row("web", &[&ROUTER[..], &own].concat())]);
+        let reply = front
+            .get("a/", "x-forwarded-for: 192.0.2.1, 192.0.2.2")
+            .await;
+        assert_eq!(
+            reply.status, status,
+            "{trusted} {chosen} {range} {strategy}"
+        );
+    }
+}

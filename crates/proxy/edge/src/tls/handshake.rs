@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue};
-use rustls::ServerConnection;
+use rustls::{ProtocolVersion, ServerConnection};
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Refusal;
 use tribune_base::clock::now_s;
@@ -22,6 +22,7 @@ pub(crate) struct Handshake {
     /// True if the handshake has asked the client for a certificate.
     was_certificate_requested: bool,
     certificate: Option<ClientCertificate>,
+    is_tls13: bool,
 }
 
 impl Handshake {
@@ -38,7 +39,13 @@ impl Handshake {
             server_name: tls.server_name().unwrap_or_default().to_owned(),
             was_certificate_requested: client_cas.is_some(),
             certificate,
+            is_tls13: tls.protocol_version() == Some(ProtocolVersion::TLSv1_3),
         }
+    }
+
+    /// True if the route demands a newer version of TLS than this connection has.
+    pub fn is_too_old_for(&self, route: &Route) -> bool {
+        route.tls.needs_tls13 && !self.is_tls13
     }
 
     /// Checks that a request may use this TLS connection, even if the request's host differs from
@@ -85,13 +92,20 @@ impl Handshake {
 /// `handshake` is `None` if the connection does not use TLS.
 ///
 /// # Errors
-/// Fails if the route or the settings require a certificate, and the client has no valid one.
+/// Fails if the route or the settings require a certificate, and the client has no valid one. Also
+/// fails if the route demands a newer version of TLS.
 pub(crate) fn check_client(
     handshake: Option<&Handshake>,
     routing: &Routing,
     route: &Route,
     headers: &mut HeaderMap,
 ) -> Result<(), Refusal> {
+    if handshake.is_some_and(|handshake| handshake.is_too_old_for(route)) {
+        return Err(Refusal::new(
+            StatusCode::FORBIDDEN,
+            "this route needs TLS 1.3",
+        ));
+    }
     let subject = handshake.and_then(|handshake| handshake.subject(routing));
     clients::set_subject(headers, subject);
     if subject.is_some() || !needs_certificate(routing, route) {

@@ -105,6 +105,21 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.traefik_default_rule" "string" "the service's name as the host"
         : "The rule for a Traefik router whose tags give none. In the rule, `{{ normalize .Name \
            }}` stands for the name of the service.";
+    "load_balancer.traefik_default_listeners" "list of strings" "all listeners"
+        : "The listeners of a Traefik router that names no `entryPoints`. Set it to keep such \
+           routers off a public listener.";
+    "load_balancer.traefik_connect_by_default" "boolean" "`false`"
+        : "Calls every service with Traefik tags through the mesh, unless it has \
+           `traefik.consulcatalog.connect=false`. It needs `mesh_service`.";
+    "load_balancer.traefik_client_address" "string" "`\"forwarded\"`"
+        : "The address that Traefik's allow lists, limits and `ClientIP` test behind one of the \
+           `trusted_proxies`. `\"forwarded\"` is the client that the proxy names. `\"peer\"` is \
+           the proxy itself, as in Traefik.";
+    "load_balancer.tls_options" "map of blocks" "none"
+        : "What a Traefik router with `tls.options=NAME` demands of its clients, such as \
+           `tls_options { modern { min_version = \"1.3\" } }`. An entry accepts `min_version` and \
+           `client_certificate`. The entry `default` applies to routers with `tls` that name \
+           none.";
     "load_balancer.traefik_shared_from" "list of strings" "none"
         : "The services that share what their Traefik tags define, so that other services can use \
            it in their own tags, or `[\"*\"]` for all. This covers middlewares and backends, which \

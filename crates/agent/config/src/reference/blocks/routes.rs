@@ -62,6 +62,16 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.mesh" "boolean" "`false`"
         : "Calls the service through the mesh, with the identity in \
            `load_balancer.mesh_service`.";
+    "load_balancer.routes.connect_timeout" "duration" "the load balancer's"
+        : "Overrides `load_balancer.connect_timeout` for this route.";
+    "load_balancer.routes.response_timeout" "duration" "the load balancer's"
+        : "Overrides `load_balancer.response_timeout` for this route, for example for a slow \
+           report.";
+    "load_balancer.routes.request_timeout" "duration" "the load balancer's"
+        : "Overrides `load_balancer.request_timeout` for this route.";
+    "load_balancer.routes.transport" "string" "none"
+        : "The name of an entry in `load_balancer.transports`, which says how to call the \
+           instances. The route's own timeouts take precedence.";
     "load_balancer.routes.split" "list of blocks" "none"
         : "Divides the route's requests between services or groups of instances, for example for a \
            canary. Each block inherits the keys that it does not set from the route.";
@@ -121,6 +131,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.respond.body" "string" "empty" : "The body of the response.";
     "load_balancer.routes.client_certificate" "boolean" "`false`"
         : "Requires a client certificate that `load_balancer.client_ca_file` verifies.";
+    "load_balancer.routes.tls_min_version" "string" "`\"1.2\"`"
+        : "With `\"1.3\"`, refuses clients that use TLS 1.2.";
     "load_balancer.routes.acme" "boolean" "`true`"
         : "Whether `load_balancer.acme` orders certificates for this route's hosts. Turn it off \
            for hosts that the CA cannot validate.";
@@ -130,10 +142,52 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.allow" "list of networks" "any client"
         : "Refuses clients outside these networks with status 403. An empty list refuses \
            everyone.";
+    "load_balancer.routes.allow_peers" "list of networks" "any address"
+        : "Like `load_balancer.routes.allow`, but tests the other end of the connection, even if \
+           that is a trusted proxy. Use it to admit only requests that come through your CDN.";
     "load_balancer.routes.deny" "list of networks" "none"
         : "Refuses clients inside these networks with status 403.";
     "load_balancer.routes.redirect_to_https" "boolean" "`false`"
         : "Permanently redirects this route's plain HTTP requests to HTTPS.";
+    "load_balancer.routes.compress" "boolean or block" "`false`"
+        : "Compresses responses with gzip, for clients that accept it. Give `true`, or a block \
+           with the following keys.";
+    "load_balancer.routes.compress.min_bytes" "integer" "`1024`"
+        : "Responses that are known to be shorter than this are not compressed.";
+    "load_balancer.routes.compress.types" "list of strings" "all that are worth it"
+        : "The only media types to compress, such as `[\"text/html\"]`.";
+    "load_balancer.routes.compress.excluded_types" "list of strings" "none"
+        : "Media types to leave uncompressed, besides images, audio, video, archives and event \
+           streams.";
+    "load_balancer.routes.cors" "block" ""
+        : "Lets pages of other sites call this route. The load balancer answers preflight \
+           requests itself.";
+    "load_balancer.routes.cors.origins" "list of strings" "none"
+        : "The sites that may call, such as `[\"https://app.example.org\"]`, or `[\"*\"]` for \
+           all.";
+    "load_balancer.routes.cors.origin_regexes" "list of strings" "none"
+        : "Regular expressions for further origins. Anchor each one with `^` and `$`.";
+    "load_balancer.routes.cors.methods" "list of strings" "none"
+        : "The methods that pages may use, besides `GET`, `HEAD` and `POST`.";
+    "load_balancer.routes.cors.headers" "list of strings" "none"
+        : "The request headers that pages may send.";
+    "load_balancer.routes.cors.exposed_headers" "list of strings" "none"
+        : "The response headers that pages may read.";
+    "load_balancer.routes.cors.credentials" "boolean" "`false`"
+        : "Lets pages send cookies and passwords.";
+    "load_balancer.routes.cors.max_age" "duration" "`\"5s\"`"
+        : "How long a browser may remember the answer to a preflight request.";
+    "load_balancer.routes.error_pages" "block" ""
+        : "Replaces error responses with a page from a service.";
+    "load_balancer.routes.error_pages.statuses" "list of strings" "required"
+        : "The statuses to replace, such as `[\"404\", \"500-599\"]`.";
+    "load_balancer.routes.error_pages.service" "string" "required"
+        : "The service that has the pages.";
+    "load_balancer.routes.error_pages.path" "string" "`\"/\"`"
+        : "The path of the page. In it, `{status}` stands for the status, and `{url}` for the URL \
+           that the client has requested.";
+    "load_balancer.routes.error_pages.status" "integer" "the original status"
+        : "The status that the client gets with the page.";
     "load_balancer.routes.rate_limit" "block" ""
         : "Refuses requests above a rate with status 429. Each load balancer counts on its own, \
            and separately for each route.";
@@ -178,6 +232,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.routes.forward_auth.response_headers" "list of strings" "none"
         : "The authentication server's headers that are passed on to the instance, such as \
            `[\"Remote-User\"]`. The client's own headers of these names are removed.";
+    "load_balancer.routes.forward_auth.response_cookies" "list of strings" "none"
+        : "The names of the authentication server's cookies that are passed on to the client, so \
+           that the server can extend a session.";
     "load_balancer.routes.forward_auth.skip_verify" "boolean" "`false`"
         : "Accepts any certificate from the server at `url`.";
     "load_balancer.routes.strip_prefix" "boolean or list of strings" "`false`"
@@ -217,6 +274,11 @@ pub const KEYS: &[BlockKey] = block_keys! {
            X-Frame-Options = \"DENY\" }`.";
     "load_balancer.routes.response_headers.add" "map of strings" "none"
         : "Response headers to add, in addition to any that the instance sent.";
+    "load_balancer.transports" "map of blocks" "none"
+        : "Named ways to call instances, for a route's `transport` and for Traefik's \
+           `serversTransport`, such as `transports { slow { response_timeout = \"5m\" } }`. An \
+           entry accepts `connect_timeout`, `response_timeout`, `request_timeout`, `skip_verify`, \
+           `server_name`, `ca_file`, `cert_file` and `key_file`.";
     "load_balancer.middlewares" "map of blocks" "none"
         : "Named sets of access rules, limits, rewrites and header changes that several routes can \
            share, such as `middlewares { office { allow = [\"10.0.0.0/8\"] } }`. A set accepts the \

@@ -1,5 +1,5 @@
 //! Compares and combines the protections of routes. A *protection* is anything that can refuse a
-//! request: authentication, a list of addresses, a limit, or a required client certificate.
+//! request: authentication, a list of addresses, a limit, or a demand on the TLS handshake.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
@@ -25,6 +25,7 @@ pub(in crate::table) struct ProtectionProfile {
 pub(super) struct Protections<'a> {
     steps: Vec<&'a Step>,
     needs_client_certificate: bool,
+    needs_tls13: bool,
 }
 
 impl ProtectionProfile {
@@ -70,23 +71,26 @@ impl<'a> Protections<'a> {
         let mut all = Protections {
             steps: Vec::new(),
             needs_client_certificate: false,
+            needs_tls13: false,
         };
         for route in routes {
             all.steps
                 .extend(route.steps.iter().filter(|step| step.protects()));
             all.needs_client_certificate |= route.tls.needs_client_certificate;
+            all.needs_tls13 |= route.tls.needs_tls13;
         }
         all
     }
 
     pub fn is_empty(&self) -> bool {
-        self.steps.is_empty() && !self.needs_client_certificate
+        self.steps.is_empty() && !self.needs_client_certificate && !self.needs_tls13
     }
 
     pub fn are_applied_by(&self, route: &Route) -> bool {
         let lacks_certificate =
             self.needs_client_certificate && !route.tls.needs_client_certificate;
-        !lacks_certificate && self.missing_in(route).next().is_none()
+        let lacks_tls13 = self.needs_tls13 && !route.tls.needs_tls13;
+        !lacks_certificate && !lacks_tls13 && self.missing_in(route).next().is_none()
     }
 
     /// True if a client could still pass `route` with these protections added. That is not the case
@@ -110,6 +114,7 @@ impl<'a> Protections<'a> {
             }
         }
         route.tls.needs_client_certificate |= self.needs_client_certificate;
+        route.tls.needs_tls13 |= self.needs_tls13;
     }
 
     fn missing_in(&self, route: &Route) -> impl Iterator<Item = &Step> {
@@ -122,8 +127,8 @@ impl<'a> Protections<'a> {
 /// other users or addresses. An allow list keeps clients out too, so it stands in for a deny list.
 pub(super) fn restricts_like(route: &Route, other: &Route) -> bool {
     let is_like = |own: &Step, step: &Step| match step {
-        Step::Allow(_) => matches!(own, Step::Allow(_)),
-        Step::Deny(_) => matches!(own, Step::Allow(_) | Step::Deny(_)),
+        Step::Allow(..) => matches!(own, Step::Allow(..)),
+        Step::Deny(_) => matches!(own, Step::Allow(..) | Step::Deny(_)),
         _ => own.is_login(),
     };
     let mut restrictions = other.steps.iter().filter(|step| step.restricts_access());

@@ -3,6 +3,7 @@
 //! Source: Traefik 2.11 and 3.7, "Headers".
 
 use super::options::Options;
+use super::response_steps;
 use crate::model::{
     Effect, HeaderAction, HeaderEdit, Problem, Redirect, RedirectStatus, RedirectTarget, Step,
 };
@@ -14,8 +15,16 @@ pub(super) fn read(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Vec<Step>, Problem> {
-    options.refuse(&["allowedhosts", "sslforcehost", "sslhost"])?;
+    options.refuse(&["allowedhosts"])?;
     options.skip(reader, name, &UNSUPPORTED);
+    // Traefik 3 ignores these options. `trusted_proxies` decides who may say that a client has
+    // used TLS.
+    options.ignore(&[
+        "sslforcehost",
+        "sslhost",
+        "sslproxyheaders",
+        "hostsproxyheaders",
+    ]);
 
     let mut steps = Vec::new();
     if let Some(redirect) = https_redirect(options)? {
@@ -26,6 +35,14 @@ pub(super) fn read(
             difference,
         };
         reader.warn(name, problem, Effect::Served);
+    }
+    match response_steps::cors(reader, options) {
+        Ok(step) => steps.extend(step),
+        // Browsers allow less, not more, when CORS headers are missing.
+        Err(problem) => {
+            options.ignore(&["accesscontrolmaxage", "addvaryheader"]);
+            reader.warn(name, problem, Effect::Served);
+        }
     }
 
     let request_edits = custom_headers(options.take_below("customrequestheaders"))?;
@@ -158,19 +175,5 @@ const VALUES: [(&str, &str); 8] = [
     ("referrerpolicy", "referrer-policy"),
 ];
 
-/// Options that are ignored with a warning. Most of them configure CORS, and ignoring those is safe
-/// because browsers allow less, not more, when CORS headers are missing.
-const UNSUPPORTED: [&str; 12] = [
-    "accesscontrolallowcredentials",
-    "accesscontrolallowheaders",
-    "accesscontrolallowmethods",
-    "accesscontrolalloworigin",
-    "accesscontrolalloworiginlist",
-    "accesscontrolalloworiginlistregex",
-    "accesscontrolexposeheaders",
-    "accesscontrolmaxage",
-    "addvaryheader",
-    "hostsproxyheaders",
-    "isdevelopment",
-    "sslproxyheaders",
-];
+/// Options that are ignored with a warning. The first one was removed from Traefik 2.5.
+const UNSUPPORTED: [&str; 2] = ["accesscontrolalloworigin", "isdevelopment"];

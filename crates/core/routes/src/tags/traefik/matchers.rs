@@ -9,11 +9,14 @@
 //!
 //! Source: Traefik 2.11, "Routers"; Traefik 3.7, "Rules & Priority".
 
+use ipnet::IpNet;
 use tribune_balancer_core::limits::parse_network;
 
 use super::names::Protocol;
 use super::rule::{Call, Rule};
-use crate::model::{AddedHeader, Condition, PathMatch, Pattern, Problem, ValueMatch, is_token};
+use crate::model::{
+    AddedHeader, AddressSource, Condition, PathMatch, Pattern, Problem, ValueMatch, is_token,
+};
 use crate::tags::reader::{Reader, invalid, is_host_name, shortened};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,7 +68,7 @@ pub(super) struct Translator<'a> {
     pub protocol: Protocol,
     /// The router's `ruleSyntax`, if it sets one.
     pub syntax: Option<Syntax>,
-    /// Warnings about parts of the rule that can match no request, neither here nor in Traefik.
+    /// Warnings about parts of the rule that may not do what their author expects.
     pub warnings: Vec<Problem>,
     /// The first matcher in the rule that Tribune cannot evaluate, although Traefik might. Such a
     /// matcher is assumed to have whichever result lets the rule match. The translated condition
@@ -136,11 +139,10 @@ impl Translator<'_> {
         let lowercase_matcher = matcher.to_ascii_lowercase();
         match (self.protocol, lowercase_matcher.as_str(), values.as_slice()) {
             (_, "clientip", _) => {
-                let networks: Option<_> =
+                let networks: Option<Vec<_>> =
                     values.iter().map(|text| parse_network(text).ok()).collect();
-                networks
-                    .map(Condition::Client)
-                    .ok_or_else(|| self.needs_error(matcher, "addresses"))
+                let networks = networks.ok_or_else(|| self.needs_error(matcher, "addresses"))?;
+                Ok(self.client_ip(networks))
             }
             (Protocol::Http, "host" | "hostheader", _) | (Protocol::Tcp, "hostsni", _) => {
                 any_of(values, |host| self.host(host))
@@ -187,6 +189,18 @@ impl Translator<'_> {
                     format!("this kind of router has no matcher {matcher} with these values");
                 Err(Failure::Invalid(invalid(&self.option, reason)))
             }
+        }
+    }
+
+    fn client_ip(&mut self, networks: Vec<IpNet>) -> Condition {
+        if self.protocol == Protocol::Tcp {
+            return Condition::Client(networks);
+        }
+        let unclear = self.reader.unclear_address(&self.option, &networks);
+        self.warnings.extend(unclear);
+        match self.reader.default_address() {
+            AddressSource::Peer => Condition::Peer(networks),
+            _ => Condition::Client(networks),
         }
     }
 

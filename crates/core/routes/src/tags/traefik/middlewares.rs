@@ -10,7 +10,7 @@
 
 use super::names::{Protocol, name_and_provider};
 use super::options::Options;
-use super::{headers, protection};
+use super::{headers, protection, response_steps};
 use crate::model::{
     Effect, Middleware, Part, Problem, Redirect, RedirectStatus, RedirectTarget, Reference,
     Rewrite, Step,
@@ -80,7 +80,10 @@ fn read_parts(
     mut options: Options<'_>,
 ) -> Result<Vec<Part>, Problem> {
     let steps = match (protocol, kind) {
-        (_, "ipallowlist" | "ipwhitelist") => {
+        (Protocol::Tcp, "ipallowlist" | "ipwhitelist") => {
+            vec![protection::connection_allow_list(&mut options)?]
+        }
+        (Protocol::Http, "ipallowlist" | "ipwhitelist") => {
             vec![protection::allow_list(reader, name, &mut options)?]
         }
         (Protocol::Tcp, "inflightconn") => vec![protection::connection_limit(&mut options)?],
@@ -98,7 +101,7 @@ fn read_parts(
         (_, "ratelimit") => protection::rate_limit(reader, name, &mut options)?
             .into_iter()
             .collect(),
-        (_, "inflightreq") => vec![protection::request_limit(&mut options)?],
+        (_, "inflightreq") => vec![protection::request_limit(reader, &mut options)?],
         (_, "buffering") => protection::body_limit(reader, name, &mut options)?
             .into_iter()
             .collect(),
@@ -106,8 +109,19 @@ fn read_parts(
         (_, "redirectscheme" | "redirectregex") => {
             vec![Step::Redirect(redirect(reader, kind, &mut options)?)]
         }
+        (_, "compress" | "errors") => {
+            let part = if kind == "compress" {
+                response_steps::compress(options)
+            } else {
+                response_steps::errors(options)
+            };
+            let part = part.map_err(|problem| reader.warn(name, problem, Effect::Served));
+            return Ok(part.into_iter().flatten().collect());
+        }
+        // The balancer retries on every route, as its setting `retries` says.
+        (_, "retry") => return Ok(Vec::new()),
         // These unsupported middlewares do not restrict access, so a route is safe without them.
-        (_, "circuitbreaker" | "compress" | "contenttype" | "errors" | "grpcweb" | "retry") => {
+        (_, "circuitbreaker" | "contenttype" | "grpcweb") => {
             reader.warn(
                 name,
                 Problem::Unsupported(tag_prefix(&options)),

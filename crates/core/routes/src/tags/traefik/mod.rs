@@ -15,6 +15,7 @@ mod middlewares;
 mod names;
 mod options;
 mod protection;
+mod response_steps;
 mod routers;
 mod rule;
 mod services;
@@ -31,6 +32,18 @@ use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Prob
 
 /// The subject of a warning that is not about a particular router, middleware or service.
 const NO_SUBJECT: &str = "";
+
+/// Tags for Traefik 1 that jobs often keep next to their routers. Traefik ignores them too, and none
+/// of them restricts access.
+const VERSION1_LEFTOVERS: [&str; 7] = [
+    "backend",
+    "frontend.entrypoints",
+    "frontend.passhostheader",
+    "frontend.rule",
+    "port",
+    "tags",
+    "weight",
+];
 
 /// The tags below `traefik.http` or `traefik.tcp`, grouped by the router, middleware or service
 /// that they define.
@@ -80,6 +93,11 @@ fn read_enabled(
     let mut tcp = Section::read(Protocol::Tcp, options.take_below("tcp"));
     typos::check_prefixes(reader, tags);
     typos::check_routers(reader, &http.routers);
+    // These tags are for Traefik's other providers, which jobs often set next to Consul's.
+    options.ignore(&["docker", "swarm"]);
+    if !http.routers.is_empty() {
+        options.ignore(&VERSION1_LEFTOVERS);
+    }
     let udp = options.take_below("udp");
     warn_if_udp(reader, &udp);
 
@@ -148,16 +166,8 @@ fn handle_unknown_tags(
     // Find misspelled tags that end in `rule`, such as `https.routers.web.rule`. The word before
     // `rule`, here `web`, is probably the name of the router that the tag was meant for.
     for (router_name, problem) in options.take_unknown("rule") {
-        // A `rule` tag of a misspelled protocol creates no route, so warn that the route is
-        // missing. The tag `frontend.rule` gets a milder warning, because it is Traefik 1's syntax
-        // and is usually a leftover rather than a typo.
-        let is_leftover = router_name.eq_ignore_ascii_case("frontend");
-        let effect = if is_leftover {
-            Effect::Served
-        } else {
-            Effect::Dropped
-        };
-        reader.warn(&router_name, problem, effect);
+        // A `rule` tag of a misspelled protocol creates no route, so warn that the route is missing.
+        reader.warn(&router_name, problem, Effect::Dropped);
     }
     for problem in options.problems() {
         reader.warn(NO_SUBJECT, problem, Effect::Served);
@@ -181,7 +191,8 @@ impl Instance {
                 return Err(options.invalid("enable", reason));
             }
         }
-        let is_mesh = options.flag("consulcatalog.connect")?;
+        let is_mesh = options.optional_flag("consulcatalog.connect")?;
+        let is_mesh = is_mesh.unwrap_or(reader.settings.traefik_connect_by_default);
         let is_canary = options.flag("consulcatalog.canary")?;
         let name = normalized(reader.service);
         let default_name = if is_canary {

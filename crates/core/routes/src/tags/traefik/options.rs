@@ -289,6 +289,14 @@ impl<'a> Options<'a> {
         }
     }
 
+    /// Removes the options `keys` without a warning. Use this for Traefik options that change
+    /// nothing for clients or instances.
+    pub fn ignore(&mut self, keys: &[&str]) {
+        for key in keys {
+            self.take_below(key);
+        }
+    }
+
     /// Fails if any of the options `keys` is present. Use this for Traefik options that Tribune
     /// does not support and that may protect a route, so that ignoring them would be unsafe.
     pub fn refuse(&self, keys: &[&str]) -> Result<(), Problem> {

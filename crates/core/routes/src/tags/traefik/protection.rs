@@ -10,27 +10,22 @@
 
 use std::time::Duration;
 
+use ipnet::IpNet;
 use tribune_balancer_core::limits::parse_network;
 use tribune_sorted::SortedMap;
 
 use super::options::Options;
 use crate::model::{
-    AuthServer, BasicAuth, Effect, ForwardAuth, InFlightLimit, LimitKey, Problem, RateLimit, Step,
-    User,
+    AddressSource, AuthServer, BasicAuth, Effect, ForwardAuth, InFlightLimit, LimitKey, Problem,
+    RateLimit, Step, User,
 };
 use crate::tags::reader::{Reader, invalid};
 
 /// The prefixes of the `htpasswd` hash formats that Tribune can verify.
 const HASH_PREFIXES: [&str; 6] = ["$1$", "$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
 /// The options of `forwardAuth` that are ignored with a warning.
-const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
-    "addauthcookiestoresponse",
-    "authsigninurl",
-    "headerfield",
-    "maxbodysize",
-    "maxresponsebodysize",
-    "preservelocationheader",
-];
+const UNSUPPORTED_FOR_AUTH: [&str; 2] = ["authsigninurl", "headerfield"];
+const NETWORKS: &str = "addresses or networks, such as 10.0.0.0/8";
 
 /// `Options` looks up tags by the part of their key that follows a shared prefix, such as
 /// `ipstrategy`. The empty key finds the tag that ends at that prefix, as in `ipstrategy=true`.
@@ -42,17 +37,39 @@ pub(super) fn allow_list(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Step, Problem> {
-    refuse_forwarded_address(options.take_below("ipstrategy"))?;
+    let strategy = ip_strategy(options.take_below("ipstrategy"))?;
     options.skip(reader, name, &["rejectstatuscode"]);
-    let ranges = options.list("sourcerange")?;
-    let networks: Option<Vec<_>> = ranges
-        .into_iter()
-        .map(|range| parse_network(range).ok())
-        .collect();
-    match networks {
-        Some(networks) if !networks.is_empty() => Ok(Step::Allow(networks)),
-        _ => Err(options.expected("sourcerange", "addresses or networks, such as 10.0.0.0/8")),
+    let networks = networks(options, "sourcerange")?;
+    if networks.is_empty() {
+        return Err(options.expected("sourcerange", NETWORKS));
     }
+    if strategy.is_none()
+        && let Some(problem) = reader.unclear_address(&options.name("sourcerange"), &networks)
+    {
+        reader.warn(name, problem, Effect::Served);
+    }
+    let source = strategy.unwrap_or_else(|| reader.default_address());
+    Ok(Step::Allow(networks, source))
+}
+
+/// Reads the TCP middleware `ipAllowList`. A connection has only one address to test.
+pub(super) fn connection_allow_list(options: &mut Options<'_>) -> Result<Step, Problem> {
+    // An `ipStrategy` without options changes nothing.
+    let strategy = ip_strategy(options.take_below("ipstrategy"))?;
+    if strategy.is_some() {
+        return Err(Problem::Unsupported(options.name("ipstrategy")));
+    }
+    let networks = networks(options, "sourcerange")?;
+    if networks.is_empty() {
+        return Err(options.expected("sourcerange", NETWORKS));
+    }
+    Ok(Step::Allow(networks, AddressSource::Client))
+}
+
+fn networks(options: &mut Options<'_>, key: &str) -> Result<Vec<IpNet>, Problem> {
+    let ranges = options.list(key)?.into_iter();
+    let networks: Option<_> = ranges.map(|range| parse_network(range).ok()).collect();
+    networks.ok_or_else(|| options.expected(key, NETWORKS))
 }
 
 /// Reads the middleware `basicAuth`, which needs a list of users, a file of users, or both.
@@ -128,6 +145,14 @@ pub(super) fn forward_auth(
         }
     }
     options.skip(reader, name, &UNSUPPORTED_FOR_AUTH);
+    // The balancer has its own limit for the server's response, sends no body to the server, and
+    // never changes the server's `Location`.
+    options.ignore(&[
+        "maxresponsebodysize",
+        "maxbodysize",
+        "preservelocationheader",
+    ]);
+    let response_cookies = options.list("addauthcookiestoresponse")?;
     let regex_option = options.name("authresponseheadersregex");
     let case_insensitive_pattern = |regex| reader.pattern(&regex_option, &format!("(?i){regex}"));
     Ok(Step::ForwardAuth(ForwardAuth {
@@ -138,6 +163,7 @@ pub(super) fn forward_auth(
             .text("authresponseheadersregex")?
             .map(case_insensitive_pattern)
             .transpose()?,
+        response_cookies: response_cookies.into_iter().map(String::from).collect(),
         skips_verify,
     }))
 }
@@ -156,15 +182,18 @@ pub(super) fn rate_limit(
         requests: options.number("average")?.unwrap_or(0),
         period: period.unwrap_or(Duration::from_secs(1)),
         burst: options.number("burst")?.unwrap_or(1_u64).max(1),
-        per: limit_key(options, LimitKey::Client)?,
+        per: limit_key(reader, options, LimitKey::Address(reader.default_address()))?,
     };
     Ok((limit.requests > 0).then_some(Step::RateLimit(limit)))
 }
 
 /// Reads the middleware `inFlightReq`, which limits the number of concurrent requests.
-pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
+pub(super) fn request_limit(
+    reader: &Reader<'_>,
+    options: &mut Options<'_>,
+) -> Result<Step, Problem> {
     let requests_max = amount(options)?;
-    let per = limit_key(options, LimitKey::Host)?;
+    let per = limit_key(reader, options, LimitKey::Host)?;
     Ok(Step::InFlightLimit(InFlightLimit { requests_max, per }))
 }
 
@@ -172,7 +201,7 @@ pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> 
 pub(super) fn connection_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
     Ok(Step::InFlightLimit(InFlightLimit {
         requests_max: amount(options)?,
-        per: LimitKey::Client,
+        per: LimitKey::Address(AddressSource::Client),
     }))
 }
 
@@ -183,13 +212,9 @@ pub(super) fn body_limit(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Option<Step>, Problem> {
-    let ignored_options = [
-        "maxresponsebodybytes",
-        "memrequestbodybytes",
-        "memresponsebodybytes",
-        "retryexpression",
-    ];
-    options.skip(reader, name, &ignored_options);
+    options.skip(reader, name, &["maxresponsebodybytes", "retryexpression"]);
+    // These options only say when Traefik moves a buffer from memory to the disk.
+    options.ignore(&["memrequestbodybytes", "memresponsebodybytes"]);
     let bytes_max = options
         .number("maxrequestbodybytes")?
         .filter(|bytes| *bytes > 0);
@@ -211,16 +236,21 @@ fn amount(options: &mut Options<'_>) -> Result<u64, Problem> {
 }
 
 /// Reads `sourceCriterion`, which says how requests are grouped for a limit.
-fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, Problem> {
+fn limit_key(
+    reader: &Reader<'_>,
+    options: &mut Options<'_>,
+    default: LimitKey,
+) -> Result<LimitKey, Problem> {
     let mut source = options.take_below("sourcecriterion");
     let is_by_client = source.has("ipstrategy");
-    refuse_forwarded_address(source.take_below("ipstrategy"))?;
+    let strategy = ip_strategy(source.take_below("ipstrategy"))?;
     let header = source.header_name("requestheadername")?;
     let is_by_host = source.flag("requesthost")?;
     source.finish()?;
 
     if is_by_client {
-        Ok(LimitKey::Client)
+        let source = strategy.unwrap_or_else(|| reader.default_address());
+        Ok(LimitKey::Address(source))
     } else if let Some(name) = header {
         Ok(LimitKey::Header(name))
     } else if is_by_host {
@@ -230,17 +260,20 @@ fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, P
     }
 }
 
-/// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
-/// forge that header, so a tag must not be able to make the balancer trust it.
-fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
+/// Reads an `ipStrategy`, which picks an address from `X-Forwarded-For`. Returns `None` if it sets
+/// no option. The header counts only if a trusted proxy has sent it, and a tag cannot change that.
+fn ip_strategy(mut strategy: Options<'_>) -> Result<Option<AddressSource>, Problem> {
     // A bare `ipstrategy=true` sets none of the strategy's options. Read that tag, so that it is
     // not reported as unknown.
     strategy.flag(OWN_KEY)?;
     let depth = strategy.number::<i64>("depth")?;
-    if depth.is_some_and(|depth| depth > 0) {
-        let reason = "remove it, and name the proxies in the balancer's trusted_proxies";
-        return Err(invalid(&strategy.name("depth"), reason));
-    }
-    strategy.refuse(&["excludedips", "ipv6subnet"])?;
-    strategy.finish()
+    let depth = depth.and_then(|depth| usize::try_from(depth).ok());
+    let excluded = networks(&mut strategy, "excludedips")?;
+    strategy.refuse(&["ipv6subnet"])?;
+    strategy.finish()?;
+    Ok(match depth {
+        Some(depth @ 1..) => Some(AddressSource::ForwardedAt(depth)),
+        _ if excluded.is_empty() => None,
+        _ => Some(AddressSource::ForwardedExcept(excluded)),
+    })
 }

@@ -19,6 +19,7 @@ use crate::model::{
     Action, Condition, DeclaredRoute, Effect, Origin, Part, Priority, Problem, Target, TlsNeeds,
     Transport,
 };
+use crate::settings::TlsOptions;
 use crate::tags::reader::{Reader, invalid, shortened};
 
 /// A route whose list of listeners is empty applies to all of them.
@@ -55,7 +56,13 @@ pub(super) fn read(
         }
     };
     options.skip(reader, name, &["observability"]);
-    if let Err(problem) = complete(&mut router.route, protocol, options, instance_services) {
+    if let Err(problem) = complete(
+        reader,
+        &mut router.route,
+        protocol,
+        options,
+        instance_services,
+    ) {
         router.route.target = Target::Action(Action::Closed(problem));
     }
     Some(router)
@@ -127,11 +134,13 @@ pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
         rule += before;
         match action.split_whitespace().collect::<Vec<_>>().as_slice() {
             [".Name"] => rule += reader.service,
+            ["lower", ".Name"] | [".Name", "|", "lower"] => rule += &reader.service.to_lowercase(),
             ["normalize", ".Name"] | [".Name", "|", "normalize"] => {
                 rule += &normalized(reader.service);
             }
             _ => {
-                let reason = "use only {{ .Name }} and {{ normalize .Name }} in this setting";
+                let reason =
+                    "use only {{ .Name }}, {{ lower .Name }} and {{ normalize .Name }} here";
                 return Err(invalid("traefik_default_rule", reason));
             }
         }
@@ -183,11 +192,12 @@ fn read_matching(
         Some(priority) => priority,
     };
 
-    let listeners = options
-        .list("entrypoints")?
-        .into_iter()
-        .map(shortened)
-        .collect();
+    let entry_points = options.list("entrypoints")?;
+    let listeners = if entry_points.is_empty() {
+        reader.settings.traefik_default_listeners.clone()
+    } else {
+        entry_points.into_iter().map(shortened).collect()
+    };
     let transport = read_transport(protocol, options, &mut parts);
     if transport == Transport::Tcp && tests_host(&condition) {
         let reason = "a server name needs TLS, so add the option tls, or use HostSNI(`*`)";
@@ -336,6 +346,7 @@ fn read_transport(
 
 /// Reads the remaining options of a router into its route: TLS domains, middlewares and service.
 fn complete(
+    reader: &Reader<'_>,
     route: &mut DeclaredRoute,
     protocol: Protocol,
     mut options: Options<'_>,
@@ -344,11 +355,21 @@ fn complete(
     // The name of the certificate resolver is ignored, because the balancer has only one ACME CA.
     // It is read only so that it does not count as an unknown option.
     options.text("tls.certresolver")?;
-    let tls_options = options.text("tls.options")?;
-    if let Some((name, _provider)) = tls_options.map(name_and_provider)
-        && name != "default"
-    {
-        return Err(Problem::Unsupported(options.name("tls.options")));
+    let tls_options = options.text("tls.options")?.map(name_and_provider);
+    if matches!(route.transport, Transport::Https | Transport::TlsTerminated) {
+        let name = tls_options.map_or("default", |(name, _provider)| name);
+        let demands = match reader.settings.tls_options.get(name) {
+            Some(demands) => *demands,
+            None if name == "default" => TlsOptions::default(),
+            None => {
+                return Err(Problem::UnknownSettingEntry {
+                    setting: "tls_options",
+                    name: shortened(name),
+                });
+            }
+        };
+        route.tls.needs_tls13 = demands.needs_tls13;
+        route.tls.needs_client_certificate = demands.needs_client_certificate;
     }
     for (key, mut domain) in options.take_below("tls").into_named() {
         if key.to_ascii_lowercase().starts_with("domains[") {

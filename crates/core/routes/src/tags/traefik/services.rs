@@ -6,15 +6,16 @@
 //!
 //! Source: Traefik 3.7, "Service" for HTTP and for TCP.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::names::{Protocol, normalized};
+use super::names::{Protocol, name_and_provider, normalized};
 use super::options::Options;
 use crate::model::{
-    Action, BackendKey, Forward, HostHeader, InstanceProtocol, Problem, ProxyProtocol, SameSite,
-    StickyCookie, is_token,
+    Action, BackendKey, CallOptions, Forward, HostHeader, InstanceProtocol, Problem, ProxyProtocol,
+    SameSite, StickyCookie, is_token,
 };
-use crate::tags::reader::{Reader, is_host_name};
+use crate::tags::reader::{Reader, is_host_name, shortened};
 
 /// Reads one Traefik service, and returns the action that forwards to it.
 ///
@@ -37,9 +38,12 @@ pub(super) fn read(
     ])?;
     let mut balancer = options.take_below("loadbalancer");
     options.finish()?;
-    // A tag must not send traffic to an address outside the catalog. `serversTransport` cannot be
-    // ignored either, because it may contain TLS options.
-    balancer.refuse(&["server.url", "server.address", "serverstransport"])?;
+    // A tag must not send traffic to an address outside the catalog.
+    balancer.refuse(&["server.url", "server.address"])?;
+    backend.call_options = transport(reader, &mut balancer)?;
+    backend.weight = balancer.parsed("server.weight", "a number up to 1000000", |text| {
+        text.parse().ok().filter(|weight| *weight <= WEIGHT_MAX)
+    })?;
     balancer.skip(reader, name, &IGNORED_OPTIONS);
     let port = balancer.port("server.port")?;
     // An instance in the mesh is reached at its sidecar's port, so the tag's port does not apply.
@@ -59,6 +63,25 @@ pub(super) fn read(
         sticky,
         ..Forward::to(backend)
     }))
+}
+
+/// Returns the entry of the setting `transports` that the option `serversTransport` names.
+fn transport(
+    reader: &Reader<'_>,
+    balancer: &mut Options<'_>,
+) -> Result<Option<Arc<CallOptions>>, Problem> {
+    let named = balancer.text("serverstransport")?.map(name_and_provider);
+    let Some((name, _provider)) = named else {
+        return Ok(None);
+    };
+    match reader.transports.get(name) {
+        Some(options) => Ok(Some(options.clone())),
+        None if name == "default" => Ok(None),
+        None => Err(Problem::UnknownSettingEntry {
+            setting: "transports",
+            name: shortened(name),
+        }),
+    }
 }
 
 fn read_http(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), Problem> {
@@ -156,14 +179,16 @@ fn default_cookie_name(service: &str) -> String {
     format!("_{name}")
 }
 
+/// The highest `server.weight`, so that the sum over all instances cannot overflow.
+const WEIGHT_MAX: u32 = 1_000_000;
+
 /// Options of `loadBalancer` that are ignored with a warning. In Tribune, the catalog's health
 /// checks and the balancer's own settings control these things.
-const IGNORED_OPTIONS: [&str; 7] = [
+const IGNORED_OPTIONS: [&str; 6] = [
     "healthcheck",
     "passivehealthcheck",
     "responseforwarding",
     "server.preservepath",
-    "server.weight",
     "strategy",
     "terminationdelay",
 ];

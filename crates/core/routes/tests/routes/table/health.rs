@@ -109,7 +109,7 @@ fn a_list_of_addresses_does_not_displace_a_login() {
             "{new}"
         );
         assert!(
-            steps.iter().any(|step| matches!(step, Step::Allow(_))),
+            steps.iter().any(|step| matches!(step, Step::Allow(..))),
             "{new}"
         );
     }

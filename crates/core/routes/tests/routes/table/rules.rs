@@ -558,3 +558,147 @@ fn a_router_borrows_a_traefik_service_only_from_an_instance_without_protections(
         );
     }
 }
+
+#[test]
+fn instances_share_a_router_by_their_weights() {
+    let weight = |value| format!("traefik.http.services.s.loadbalancer.server.weight={value}");
+    let [none, heavy] = [0, 3].map(weight);
+    let plain = "traefik.http.services.s.loadbalancer.passhostheader=true";
+    let mut table = table(json!({}));
+    let instances: [&[&str]; 3] = [
+        &[ENABLE, RULE, plain],
+        &[ENABLE, RULE, &none],
+        &[ENABLE, RULE, &heavy],
+    ];
+    register(&mut table, "web", &instances);
+    let found = table.lookup(&request("a", "/")).unwrap();
+    let Action::Forward(forward) = &found.entry.route.action else {
+        panic!("{found:?}")
+    };
+    assert_eq!(
+        Vec::from_iter(forward.weights(|_| 2)),
+        [250_000, 0, 750_000]
+    );
+    assert_eq!(table.warnings(), []);
+}
+
+#[test]
+fn a_router_is_disabled_until_the_operator_defines_the_options_that_it_names() {
+    let tags = [
+        ENABLE,
+        RULE,
+        "traefik.http.routers.r.tls.options=strict@file",
+        "traefik.http.services.s.loadbalancer.serverstransport=slow@file",
+    ];
+    let tls_options = json!({"strict": {"min_version": "1.3", "client_certificate": true}});
+    let transports = json!({"slow": {"response_timeout": "5m"}});
+    for partial in [
+        json!({"transports": transports}),
+        json!({"client_ca_file": "ca", "tls_options": tls_options}),
+    ] {
+        let mut table = table(partial);
+        register(&mut table, "web", &[&tags]);
+        assert_eq!(table.summary().closed_routes, 1);
+    }
+
+    let whole =
+        json!({"client_ca_file": "ca", "tls_options": tls_options, "transports": transports});
+    let mut table = table(whole);
+    register(&mut table, "web", &[&tags]);
+    assert_eq!(table.warnings(), []);
+    assert!(table.needs_tls13("A") && table.asks_client_certificate("a"));
+    let options = table
+        .backends()
+        .next()
+        .unwrap()
+        .call_options
+        .as_ref()
+        .unwrap();
+    assert_eq!(options.response_timeout.unwrap().as_secs(), 300);
+}
+
+#[test]
+fn a_list_with_a_trusted_proxy_gets_a_warning_until_the_operator_chooses_the_address() {
+    let list = "traefik.http.middlewares.m.ipallowlist.sourcerange=192.0.2.0/24";
+    for (block, warning_count) in [
+        (json!({"trusted_proxies": ["192.0.2.1"]}), 1),
+        (json!({"trusted_proxies": ["10.0.0.1"]}), 0),
+        (
+            json!({"trusted_proxies": ["192.0.2.1"], "traefik_client_address": "forwarded"}),
+            0,
+        ),
+    ] {
+        let mut table = table(block.clone());
+        register(&mut table, "web", &[&[ENABLE, RULE, USES_M, list]]);
+        assert_eq!(table.warnings().len(), warning_count, "{block}");
+    }
+}
+
+#[test]
+fn a_router_without_entry_points_stays_on_the_default_listeners() {
+    let mut table = table(json!({"traefik_default_listeners": ["websecure"]}));
+    register(&mut table, "web", &[&[ENABLE, RULE]]);
+    assert_eq!(destination(&table, "a", "/"), "NoRoute");
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, RULE, "traefik.http.routers.r.entrypoints=web"]],
+    );
+    assert_eq!(destination(&table, "a", "/"), "web");
+}
+
+#[test]
+fn a_route_serves_without_error_pages_that_it_may_not_use() {
+    let errors = [
+        "traefik.http.middlewares.m.errors.status=500-599",
+        "traefik.http.middlewares.m.errors.service=pages",
+    ];
+    for (shared_from, step_count) in [("other", 0), ("pages", 1)] {
+        let mut table = table(json!({"traefik_shared_from": [shared_from]}));
+        register(
+            &mut table,
+            "web",
+            &[&[ENABLE, RULE, USES_M, errors[0], errors[1]]],
+        );
+        register(&mut table, "pages", &[&[ENABLE]]);
+        assert_eq!(destination(&table, "a", "/"), "web");
+        assert_eq!(
+            (steps(&table).len(), table.warnings().len()),
+            (step_count, 1 - step_count)
+        );
+    }
+}
+
+#[test]
+fn harmless_tags_get_no_warning() {
+    let mut table = table(json!({}));
+    let harmless = [
+        "traefik.docker.network=proxy",
+        "traefik.port=8080",
+        "traefik.frontend.passHostHeader=true",
+        "traefik.http.routers.r.tls=true",
+        "traefik.http.routers.r.entrypoints=web,websecure",
+        "traefik.http.middlewares.m.retry.attempts=4",
+    ];
+    register(
+        &mut table,
+        "web",
+        &[&[&[ENABLE, RULE, USES_M][..], &harmless].concat()],
+    );
+    assert_eq!(table.warnings(), []);
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, RULE, "traefik.frontend.auth.basic=ann:x"]],
+    );
+    assert_eq!(table.warnings().len(), 1);
+}
+
+#[test]
+fn a_fabio_route_for_grpc_with_a_host_says_that_dsthost_does_not_count() {
+    let mut table = table(json!({}));
+    register(&mut table, "pay", &[&["urlprefix-/pay.Pay proto=grpc"]]);
+    assert_eq!(table.warnings(), []);
+    register(&mut table, "pay", &[&["urlprefix-test/pay.Pay proto=grpc"]]);
+    assert!(table.warnings()[0].to_string().contains("dsthost"));
+}

@@ -266,6 +266,14 @@ impl Exchange<'_> {
         let has = |name, value| self.sent.get(name).is_some_and(|sent| sent == value);
         match step {
             _ if step.refuses_client(self.request.client) => return Err("403".to_owned()),
+            Step::Cors(cors) => {
+                let origin = self.sent.get("origin").cloned().unwrap_or_default();
+                let allowed = cors.allowed_origin(&origin).unwrap();
+                if self.request.method == "OPTIONS" {
+                    return Err(format!("200 | < access-control-allow-origin: {allowed}"));
+                }
+                self.set(true, "access-control-allow-origin", allowed);
+            }
             Step::Redirect(redirect) => self.redirect(redirect)?,
             Step::Rewrite(rewrite) => self.rewrite(rewrite),
             Step::RequestHeaders(edits) => edits.iter().for_each(|edit| self.edit(false, edit)),

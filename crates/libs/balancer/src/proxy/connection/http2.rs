@@ -238,7 +238,10 @@ async fn serve_stream(
         };
         deadline.reached().await;
     };
-    let is_from_instance = matches!(body, ResponseBody::Instance { .. });
+    let is_from_instance = matches!(
+        body,
+        ResponseBody::Instance { .. } | ResponseBody::Encoded(_)
+    );
     let until_stalled = || stalled(&client.pause_limit, peer);
     let mut watched = WatchedBody {
         body: &mut body,

@@ -3,23 +3,31 @@
 
 use std::cell::OnceCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::CONTENT_ENCODING;
+use hyper::header::{CONTENT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
-use hyper::{Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
+use tokio::time::timeout;
 
 use super::handler::{AdditionalResponse, RequestSender};
 use super::requests::{NextHop, is_grpc_call};
-use super::{Backend, Dispatch, Exchange, ProxyMode};
+use super::{Backend, Dispatch, Exchange, ProxyMode, Substitute};
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::instance::retries::{Attempts, Delivery};
 use crate::proxy::instance::routed::RoutedUpstreams;
 use crate::proxy::progress::Progress;
 use crate::proxy::refusal::{Failure, Refusal};
+use crate::proxy::reply::Reply;
 use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
+
+/// A page is held in memory. This is enough for one with its styles and images inline.
+const SUBSTITUTE_BYTES_MAX: usize = 4 << 20;
+/// A client should not wait long for a nicer error message.
+const SUBSTITUTE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The parts of the proxy that the routing of one request works with.
 #[derive(Clone, Copy)]
@@ -101,6 +109,25 @@ impl RequestContext<'_> {
             response_head,
             whole_body.unwrap_or_default(),
         ))
+    }
+
+    /// Fetches the page that replaces a response with these `original` headers. Returns `None` if
+    /// the page does not arrive in time.
+    pub async fn fetch_substitute(
+        &self,
+        substitute: Substitute,
+        original: &HeaderMap,
+    ) -> Option<Reply> {
+        let call = self.call(&substitute.backend, substitute.head, SUBSTITUTE_BYTES_MAX);
+        let mut page = timeout(SUBSTITUTE_TIME_MAX, call).await.ok()?.ok()?;
+        *page.status_mut() = substitute.status;
+        // Without these headers, a client would not know how to log in, or when to try again.
+        for name in [WWW_AUTHENTICATE, RETRY_AFTER] {
+            for value in original.get_all(&name) {
+                page.headers_mut().append(&name, value.clone());
+            }
+        }
+        Some(Reply::new(page))
     }
 }
 

@@ -2,12 +2,16 @@
 //! A handler is the code that decides where the proxy sends each request or connection.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 
+use super::Backend;
 use crate::Instance;
+use crate::proxy::encoding::BodyEncoder;
 use crate::proxy::refusal::Failure;
 
 /// An observer that the proxy notifies of the progress of one request or TCP connection. The proxy
@@ -17,6 +21,26 @@ pub trait Exchange {
     /// status is 200 if an instance was reached. `problem` explains a failure for the log, and is
     /// otherwise empty.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
+
+    /// Called before `answer`. The observer may name a page that replaces the response.
+    fn substitute(&self, _status: StatusCode) -> Option<Box<Substitute>> {
+        None
+    }
+
+    /// Called if that page has arrived. Otherwise the client gets the original response.
+    fn note_substituted(&self) {}
+
+    /// Called after `answer`, if the response has a body from an instance. `body_bytes` is the
+    /// body's length, if that is known. An observer that returns an encoder must make the headers
+    /// describe the encoded body.
+    fn encoder(
+        &self,
+        _status: StatusCode,
+        _headers: &mut HeaderMap,
+        _body_bytes: Option<u64>,
+    ) -> Option<Box<dyn BodyEncoder>> {
+        None
+    }
 
     /// Called when the service's instances have failed to serve the request. If the balancer sends
     /// its own error response, this call comes before `answer`. If an instance cuts the body of its
@@ -56,6 +80,15 @@ pub trait Exchange {
     fn poll_revoked(&self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
     }
+}
+
+/// A page that the proxy fetches and sends in place of a response, such as an error page.
+pub struct Substitute {
+    pub backend: Arc<Backend>,
+    /// The request for the page.
+    pub head: Parts,
+    /// The status that the client gets, whatever the page's own status is.
+    pub status: StatusCode,
 }
 
 /// The two ends of a client's connection.

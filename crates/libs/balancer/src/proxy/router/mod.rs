@@ -23,11 +23,12 @@ pub use self::backend::{Backend, Family};
 #[allow(deprecated, reason = "programs still import these items from here")]
 pub use self::deprecated::{Choice, Direction, Director, Forwarding, Router, Session};
 pub use self::edits::HeaderChange;
-pub use self::exchange::{Addresses, Exchange, RetryPolicy};
+pub use self::exchange::{Addresses, Exchange, RetryPolicy, Substitute};
 pub use self::handler::{
     Alternative, ClientAddress, ConnectionHandler, Decision, Dispatch, Fallback, Forward, Handler,
     MaybePending, ProxyMode, TcpHandler,
 };
+pub use super::encoding::BodyEncoder;
 pub use super::lifetime::{Lifetime, LifetimeSource};
 pub use super::services::now;
 pub use super::socket::Socket;

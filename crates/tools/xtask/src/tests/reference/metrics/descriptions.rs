@@ -1069,6 +1069,22 @@ const BALANCERS: Group = Group {
                 disable a route, which then answers 503, or ignore the route. A service is not \
                 counted if `allowed_hosts` allows it no host.",
         },
+        Metric {
+            name: "load_balancer.responses",
+            metric_type: Gauge,
+            unit: "responses",
+            labels: &["balancer", "route", "service", "code"],
+            description: "The responses that a front door has sent for a route, by status code. \
+                The value is a running total, which begins again when the route changes.",
+        },
+        Metric {
+            name: "load_balancer.certificate_expiry",
+            metric_type: Gauge,
+            unit: "seconds",
+            labels: &["balancer", "name", "file"],
+            description: "The time until a certificate of a front door expires. The label `name` \
+                is its first name, and `file` is empty for a certificate from ACME.",
+        },
     ],
 };
 

@@ -1,0 +1,121 @@
+//! Reads the blocks `cors`, `compress` and `error_pages` of a route or a named middleware.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::block::{Block, Setting, SettingsError, WHOLE_BLOCK};
+use crate::model::{
+    BackendKey, Compression, Cors, ErrorPages, StatusRange, Step, is_token, media_type,
+};
+
+/// Returns the steps in the order in which a request passes them.
+pub(super) fn read(block: &mut Block<'_>) -> Result<Vec<Step>, SettingsError> {
+    let mut steps = Vec::new();
+    steps.extend(compression(block)?);
+    if let Some(inner) = block.block("cors")? {
+        steps.push(cors(inner)?);
+    }
+    if let Some(inner) = block.block("error_pages")? {
+        steps.push(error_pages(inner)?);
+    }
+    Ok(steps)
+}
+
+/// Reads the key `compress`, which is either `true` or a block.
+fn compression(outer: &mut Block<'_>) -> Result<Option<Step>, SettingsError> {
+    let mut compression = Compression {
+        body_bytes_min: Compression::BODY_BYTES_MIN_DEFAULT,
+        included_types: Vec::new(),
+        excluded_types: Vec::new(),
+    };
+    if outer.value("compress") == Some(&Value::Bool(true)) {
+        return Ok(Some(Step::Compress(compression)));
+    }
+    let Some(mut block) = outer.block("compress")? else {
+        return Ok(None);
+    };
+    let media_types = |list: Vec<String>| list.iter().map(|text| media_type(text)).collect();
+    compression.included_types = media_types(block.list("types")?);
+    compression.excluded_types = media_types(block.list("excluded_types")?);
+    if let Some(bytes) = block.optional::<u32>("min_bytes")? {
+        compression.body_bytes_min = bytes.into();
+    }
+    if !compression.included_types.is_empty() && !compression.excluded_types.is_empty() {
+        return Err(block.error("types", "cannot be combined with excluded_types"));
+    }
+    block.finish()?;
+    Ok(Some(Step::Compress(compression)))
+}
+
+fn cors(mut block: Block<'_>) -> Result<Step, SettingsError> {
+    let max_age = block.optional("max_age")?.unwrap_or(CORS_MAX_AGE_DEFAULT);
+    let cors = Cors {
+        origins: block.list("origins")?,
+        origin_patterns: block.list("origin_regexes")?,
+        methods: tokens(&mut block, "methods")?,
+        headers: tokens(&mut block, "headers")?,
+        exposed_headers: tokens(&mut block, "exposed_headers")?,
+        allows_credentials: block.flag("credentials")?,
+        max_age_s: i64::try_from(max_age.as_secs()).unwrap_or(i64::MAX),
+        adds_vary: true,
+    };
+    let no_origins = block.error(WHOLE_BLOCK, "needs origins or origin_regexes");
+    if cors.origins.iter().any(|origin| origin.ends_with('/')) {
+        return Err(block.error("origins", "must not end with a slash"));
+    }
+    block.finish()?;
+    if cors.origins.is_empty() && cors.origin_patterns.is_empty() {
+        return Err(no_origins);
+    }
+    Ok(Step::Cors(Box::new(cors)))
+}
+
+/// Reads a list of methods or header names.
+fn tokens<'a>(block: &mut Block<'a>, key: &'a str) -> Result<Vec<String>, SettingsError> {
+    let list: Vec<String> = block.list(key)?;
+    match list.iter().find(|item| !is_token(item)) {
+        Some(item) => Err(block.error(key, format!("has {item:?}, which is not a single name"))),
+        None => Ok(list),
+    }
+}
+
+fn error_pages(mut block: Block<'_>) -> Result<Step, SettingsError> {
+    let service: String = block.required("service")?;
+    let path = block.text("path")?.unwrap_or_else(|| "/".to_owned());
+    if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(block.error("path", "must start with a slash, and have no spaces"));
+    }
+    let statuses: Vec<StatusRange> = block.list("statuses")?;
+    if statuses.is_empty() {
+        return Err(block.error("statuses", "is missing"));
+    }
+    let mut status_rewrites = Vec::new();
+    if let Some(status) = block.optional("status")? {
+        if !(200..600).contains(&status) {
+            return Err(block.error("status", "must be from 200 to 599"));
+        }
+        status_rewrites.extend(statuses.iter().map(|range| (range.clone(), status)));
+    }
+    block.finish()?;
+    Ok(Step::ErrorPages(Box::new(ErrorPages {
+        statuses,
+        backend: BackendKey::of(&service),
+        path,
+        status_rewrites,
+    })))
+}
+
+impl Setting for StatusRange {
+    const EXPECTED: &'static str = "a status such as 404, or a range such as \"500-599\"";
+
+    fn read(value: &Value) -> Option<StatusRange> {
+        match value {
+            Value::Number(status) => StatusRange::parse(&status.to_string()),
+            _ => StatusRange::parse(value.as_str()?),
+        }
+    }
+}
+
+/// What browsers assume if a response does not say.
+const CORS_MAX_AGE_DEFAULT: Duration = Duration::from_secs(5);
