@@ -32,6 +32,9 @@ use crate::status::activity;
 const ID_BYTES_MAX: usize = 320;
 /// How long a report waits for the leader. The balancer itself gives up after three seconds.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for a server's list of front doors, if the agent has nothing to show without it.
+/// A server whose disk stalls needs several seconds, because it first waits for the leader.
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The most routes of one front door in a response, so that they fit into a relayed answer.
 const ROUTES_MAX: usize = 1000;
 /// The most nodes that one request asks.
@@ -188,7 +191,13 @@ async fn ask_all(api: &Api, call: &Call, inquiry: &Inquiry) -> Result<(Answer, b
     }
 
     // Only nodes that have reported are asked, because an older agent cannot decode the request.
-    let known = activity::gather(api, &call.caller, &permissions, None).await;
+    let has_own_answer = wanted_node.is_none() && api.monitoring.load_balancers.has_front_door();
+    let wait_max = if has_own_answer {
+        activity::SERVER_WAIT_MAX
+    } else {
+        SEARCH_WAIT_MAX
+    };
+    let known = activity::gather(api, &call.caller, &permissions, None, wait_max).await;
     let mut all = Answer::default();
     let mut nodes = BTreeSet::new();
     for known in &known.reports {

@@ -19,25 +19,27 @@ use tribune_state::{Caller, Permissions};
 use super::problems::audience;
 
 /// How long to wait for a server. The agent's own activities are useful without one.
-const SERVER_WAIT_MAX: Duration = Duration::from_secs(3);
+pub const SERVER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let permissions = access::permissions(&api, &call.caller).await?;
     let service = call.params.find("service");
-    let list = gather(&api, &call.caller, &permissions, service).await;
+    let list = gather(&api, &call.caller, &permissions, service, SERVER_WAIT_MAX).await;
     Ok(Reply::json(&list, api.layout(&call.params)))
 }
 
-/// Returns the activities that `caller` may see, or only those of one `service`.
+/// Returns the activities that `caller` may see, or only those of one `service`. If no server
+/// answers within `wait_max`, the list has only the agent's own activities.
 pub async fn gather(
     api: &Api,
     caller: &Caller,
     permissions: &Permissions,
     service: Option<&str>,
+    wait_max: Duration,
 ) -> ActivityList {
     let audience = audience(api);
-    let mut list = from_servers(api, audience, caller)
+    let mut list = from_servers(api, audience, caller, wait_max)
         .await
         .unwrap_or_default();
     if !audience.is_remote {
@@ -56,11 +58,16 @@ pub async fn gather(
     list
 }
 
-async fn from_servers(api: &Api, audience: Audience, caller: &Caller) -> Option<ActivityList> {
+async fn from_servers(
+    api: &Api,
+    audience: Audience,
+    caller: &Caller,
+    wait_max: Duration,
+) -> Option<ActivityList> {
     let call = api
         .cluster
         .call(ServerCall::Activities(audience), caller.clone());
-    match timeout(SERVER_WAIT_MAX, call).await {
+    match timeout(wait_max, call).await {
         Ok(Ok(CallOutcome::Activities(json))) => ActivityList::from_json(&json).ok(),
         _ => None,
     }

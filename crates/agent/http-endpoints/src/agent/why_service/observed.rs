@@ -13,7 +13,7 @@ use tribune_outcomes::{
 };
 use tribune_state::{Caller, Permissions};
 
-use crate::status::activity::gather;
+use crate::status::activity::{SERVER_WAIT_MAX, gather};
 
 /// Limits the nodes that a note names.
 const NAMED_NODES_MAX: usize = 3;
@@ -60,7 +60,7 @@ pub(super) async fn observe(
     let mut activity = if is_blocked {
         ActivityList::default()
     } else {
-        gather(api, caller, permissions, None).await
+        gather(api, caller, permissions, None, SERVER_WAIT_MAX).await
     };
     activity.remove_other_datacenters();
     let troubles = troubles(api, &activity);
