@@ -336,11 +336,7 @@ impl Observer {
     /// A route can have each request approved by an external authentication service. Returns an
     /// error message if `route` does so and that service has no usable instance.
     fn missing_auth_server(&self, table: &Table, listener: &str, route: &Route) -> Option<String> {
-        let of_listener = table.listener_middlewares(listener).into_iter();
-        let listener_steps = of_listener.flat_map(|entry| &entry.route.steps);
-        let logins = listener_steps
-            .chain(&route.steps)
-            .filter(|step| step.is_login());
+        let logins = table.steps(listener, route).filter(|step| step.is_login());
         let mut servers = logins.filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
         Some(format!(

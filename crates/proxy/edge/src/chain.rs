@@ -3,33 +3,31 @@
 use std::sync::Arc;
 
 use tribune_balancer::proxy::Refusal;
-use tribune_routes::model::Route;
-use tribune_routes::table::{Entry, Table};
+use tribune_routes::model::Step;
+use tribune_routes::table::{Entry, ListenerSteps, Table};
 
 use crate::middlewares::PlannedStep;
-use crate::plan::Plan;
+use crate::plan::{Plan, closed};
 
 #[derive(Clone)]
 pub(crate) struct Chain {
-    /// The entry that holds the listener's middlewares, if it has any.
-    listener: Option<Arc<Entry>>,
+    listener: Option<Arc<ListenerSteps>>,
     pub route: Arc<Entry>,
 }
 
 /// One step of a [`Chain`].
 pub(crate) struct ChainStep<'a> {
+    pub step: &'a Step,
     pub planned: &'a PlannedStep,
-    /// The route that has this step, or the stand-in route that has the listener's middlewares.
-    pub owner: &'a Route,
-    /// The index of the step in `owner.steps`.
-    pub position: usize,
+    /// True if a list of addresses applies to every address that the request has come through.
+    pub tests_every_hop: bool,
 }
 
 impl Chain {
     /// Returns the chain for traffic that arrives at the named listener, and takes `route`.
     pub fn new(table: &Table, listener: &str, route: &Arc<Entry>) -> Chain {
         Chain {
-            listener: table.listener_middlewares(listener).cloned(),
+            listener: table.listener_steps(listener).cloned(),
             route: route.clone(),
         }
     }
@@ -37,25 +35,38 @@ impl Chain {
     /// Returns the step at `index`, counting the listener's steps first, or `None` after the last.
     ///
     /// # Errors
-    /// See [`Plan::of`].
+    /// Fails if the step has not been prepared. See [`Plan::of`].
+    #[inline]
     pub fn step(&self, index: usize) -> Result<Option<ChainStep<'_>>, Refusal> {
         let mut position = index;
-        for entry in self.entries() {
-            if position < entry.route.steps.len() {
-                let planned = Plan::of(entry)?.steps.get(position);
-                return Ok(planned.map(|planned| ChainStep {
-                    planned,
-                    owner: &entry.route,
-                    position,
+        if let Some(listener) = &self.listener {
+            if let Some(step) = listener.steps.get(position) {
+                let planned = listener.attached::<Vec<PlannedStep>>();
+                return Ok(Some(ChainStep {
+                    step,
+                    planned: planned
+                        .and_then(|all| all.get(position))
+                        .ok_or_else(closed)?,
+                    tests_every_hop: false,
                 }));
             }
-            position -= entry.route.steps.len();
+            position -= listener.steps.len();
         }
-        Ok(None)
+        let route = &self.route.route;
+        let Some(step) = route.steps.get(position) else {
+            return Ok(None);
+        };
+        Ok(Some(ChainStep {
+            step,
+            planned: Plan::of(&self.route)?
+                .steps
+                .get(position)
+                .ok_or_else(closed)?,
+            tests_every_hop: route.tests_every_hop(),
+        }))
     }
 
-    /// Returns the entries whose steps form the chain, in order.
-    pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
-        self.listener.iter().chain([&self.route])
+    pub fn steps(&self) -> impl Iterator<Item = Result<ChainStep<'_>, Refusal>> {
+        (0..).map_while(|index| self.step(index).transpose())
     }
 }

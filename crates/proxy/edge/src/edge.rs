@@ -30,8 +30,10 @@ use tribune_routes::table::{Changes, Entry, Table};
 use crate::backends::{Backends, CatalogWatch, Rows, SharedRow, status};
 use crate::config::Config;
 use crate::lock;
+use crate::middlewares::PlannedStep;
 use crate::middlewares::basic_auth::UserFiles;
 use crate::middlewares::counters::Counters;
+use crate::middlewares::owner::StepOwner;
 use crate::plan::Plan;
 use crate::port::Port;
 use crate::shared::{Challenges, Routing, Shared};
@@ -366,6 +368,16 @@ impl State {
                 &mut self.user_files,
                 &mut self.counters,
             ));
+        }
+        for listener in self.routing.table.all_listener_steps() {
+            listener.attach(|| {
+                PlannedStep::all_of(
+                    StepOwner::Listener(listener),
+                    &mut self.backends,
+                    &mut self.user_files,
+                    &mut self.counters,
+                )
+            });
         }
         for key in &changes.backends_removed {
             self.backends.remove(key);

@@ -18,12 +18,12 @@ use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Decision, Dispatch, Fallback, MaybePending};
 use tribune_balancer::proxy::{Fault, FaultKind, Refusal, Reply, random, set_path};
 use tribune_routes::model::{
-    self, Action, AddressSource, Connection, Headers, LimitKey, Origin, Redirect, Request, Route,
-    Step, challenge_token,
+    self, Action, AddressSource, Connection, Headers, LimitKey, Origin, Redirect, Request,
+    challenge_token, redirects_to_https,
 };
 use tribune_routes::table::{Found, LookupError};
 
-use crate::chain::Chain;
+use crate::chain::{Chain, ChainStep};
 use crate::exchange::OpenExchange;
 use crate::fallback::OtherSplits;
 use crate::middlewares::error_pages::OriginalRequest;
@@ -286,8 +286,8 @@ impl<'a> RequestHandler<'a> {
 
     /// Returns the chain's redirect to HTTPS, if the request is not secure and one applies.
     fn redirect_to_https(&self, chain: &Chain, head: &Parts) -> Result<Option<Reply>, Refusal> {
-        let routes = chain.entries().map(|entry| &entry.route);
-        for redirect in routes.flat_map(|route| route.redirects_to_https(self.client_ip)) {
+        let steps = chain.steps().map_while(Result::ok).map(|step| step.step);
+        for redirect in redirects_to_https(steps, self.client_ip) {
             if !self.is_secure(head)
                 && let Some(reply) = self.redirect(redirect, head)?
             {
@@ -339,7 +339,7 @@ impl<'a> RequestHandler<'a> {
         while let Some(step) = chain.step(self.next_step)? {
             tracing::debug!(
                 request = self.dispatch.request_number(),
-                middleware = step.owner.steps.get(step.position).map(display),
+                middleware = %step.step,
                 "running a middleware"
             );
             match step.planned {
@@ -372,10 +372,10 @@ impl<'a> RequestHandler<'a> {
                     let original = &mut self.await_response(chain, head).notes().original;
                     original.get_or_insert_with(|| OriginalRequest::of(head, is_secure));
                 }
-                PlannedStep::Addresses(list) if self.is_refused_by(list, step.owner, head) => {
+                PlannedStep::Addresses if self.is_refused_by(&step, head) => {
                     return Err(forbidden());
                 }
-                PlannedStep::Addresses(_) => {}
+                PlannedStep::Addresses => {}
                 PlannedStep::RateLimit(limit) => {
                     let buckets = &self.session.port.shared.buckets;
                     limit.pass(
@@ -426,15 +426,16 @@ impl<'a> RequestHandler<'a> {
             .unwrap_or(self.client_ip)
     }
 
-    /// Returns true if `list`, an IP allow list or deny list, refuses the request. Normally only
+    /// Returns true if `step`, an IP allow list or deny list, refuses the request. Normally only
     /// one address is checked. Routes from Fabio tags also check the direct peer and every
     /// address in `X-Forwarded-For`.
-    fn is_refused_by(&self, list: &Step, route: &Route, head: &Parts) -> bool {
+    fn is_refused_by(&self, step: &ChainStep<'_>, head: &Parts) -> bool {
+        let list = step.step;
         let address = self.address(list.address_source(), head);
         if address.is_none_or(|address| list.refuses_client(address)) {
             return true;
         }
-        if !route.tests_every_hop() {
+        if !step.tests_every_hop {
             return false;
         }
         let routing = self.session.port.shared.routing.load();

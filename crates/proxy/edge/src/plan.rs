@@ -17,6 +17,7 @@ use tribune_routes::table::Entry;
 use crate::backends::{Backends, Slot};
 use crate::middlewares::basic_auth::UserFiles;
 use crate::middlewares::counters::Counters;
+use crate::middlewares::owner::StepOwner;
 use crate::middlewares::{PlannedStep, headers, rewrite};
 use crate::shared::Shared;
 use crate::sticky::Sticky;
@@ -58,10 +59,7 @@ impl Plan {
         user_files: &mut UserFiles,
         counters: &mut Counters,
     ) -> Plan {
-        let steps = route.steps.iter().enumerate().map(|(position, step)| {
-            PlannedStep::new(step, route, position, backends, user_files, counters)
-        });
-        let steps = steps.collect();
+        let steps = PlannedStep::all_of(StepOwner::Route(route), backends, user_files, counters);
         let splits = splits_of(route, backends);
         let sticky = match &route.action {
             Action::Forward(forward) => Sticky::new(forward).map(Box::new),

@@ -18,7 +18,7 @@ use tribune_request_log::{Client, Record};
 use tribune_routes::model::Action;
 use tribune_routes::table::Entry;
 
-use crate::chain::Chain;
+use crate::chain::{Chain, ChainStep};
 use crate::config::Config;
 use crate::exchange::OpenExchange;
 use crate::fallback::OtherSplits;
@@ -166,18 +166,17 @@ pub(crate) fn choose_for_connection(
 
 /// Takes a TCP connection through the steps of its listener and its route.
 fn run_tcp_steps(chain: &Chain, client: IpAddr, exchange: &OpenExchange) -> Result<(), Refusal> {
-    for entry in chain.entries() {
-        for (step, planned) in entry.route.steps.iter().zip(&Plan::of(entry)?.steps) {
-            if step.blocks_tcp() {
-                let text = format!("a TCP route cannot do what its listener requires: {step}");
-                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
-            }
-            if step.refuses_client(client) {
-                return Err(forbidden());
-            }
-            if let PlannedStep::InFlight(limit) = planned {
-                exchange.hold(limit.enter(client, &HeaderMap::new())?);
-            }
+    for step in chain.steps() {
+        let ChainStep { step, planned, .. } = step?;
+        if step.blocks_tcp() {
+            let text = format!("a TCP route cannot do what its listener requires: {step}");
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+        if step.refuses_client(client) {
+            return Err(forbidden());
+        }
+        if let PlannedStep::InFlight(limit) = planned {
+            exchange.hold(limit.enter(client, &HeaderMap::new())?);
         }
     }
     Ok(())

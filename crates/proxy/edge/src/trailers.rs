@@ -11,7 +11,6 @@ use tribune_request_log::Recorder;
 use crate::chain::Chain;
 use crate::middlewares::headers::{are_alike, remove_if};
 use crate::middlewares::{Authentication, PlannedStep};
-use crate::plan::Plan;
 
 /// Returns a function that filters the trailers of a request that passes `chain`. It removes each
 /// trailer that has the name of a header that this proxy sets or removes, so that clients cannot
@@ -19,16 +18,14 @@ use crate::plan::Plan;
 pub(crate) fn filter(chain: Chain, recorder: Option<Arc<Recorder>>) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
         remove_if(trailers, |name| is_reserved(name, recorder.as_deref()));
-        for entry in chain.entries() {
-            let Ok(plan) = Plan::of(entry) else {
-                // Without the `Plan`, we cannot tell which headers its steps set. Any trailer might
-                // forge one of them, so remove all trailers.
+        for step in chain.steps() {
+            let Ok(step) = step else {
+                // We cannot tell which headers this step sets. Any trailer might forge one of them,
+                // so remove all trailers.
                 trailers.clear();
                 return;
             };
-            remove_if(trailers, |name| {
-                plan.steps.iter().any(|step| controls_header(step, name))
-            });
+            remove_if(trailers, |name| controls_header(step.planned, name));
         }
     })
 }
@@ -55,7 +52,7 @@ fn controls_header(step: &PlannedStep, name: &str) -> bool {
         PlannedStep::Redirect(_)
         | PlannedStep::Rewrite(_)
         | PlannedStep::ResponseHeaders(_)
-        | PlannedStep::Addresses(_)
+        | PlannedStep::Addresses
         | PlannedStep::RateLimit(_)
         | PlannedStep::InFlight(_)
         | PlannedStep::BodyLimit { .. }

@@ -110,7 +110,7 @@ impl RouteRow {
 
     pub(super) fn of(route: &Route) -> RouteRow {
         let source = match route.origin {
-            Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => "settings",
+            Origin::Settings { .. } | Origin::Fallback => "settings",
             Origin::Fabio { .. } => "fabio",
             Origin::Traefik { .. } => "traefik",
         };

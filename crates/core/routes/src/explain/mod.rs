@@ -24,7 +24,7 @@ pub use self::question::{Question, QuestionError};
 pub use self::tag_prefixes::{MistypedPrefix, TagPrefixes};
 use crate::model::{
     Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
-    forwarded_addresses,
+    forwarded_addresses, redirects_to_https,
 };
 use crate::table::{Entry, Found, LookupError, Table};
 
@@ -96,8 +96,7 @@ struct Walk<'a> {
     knows_client: bool,
     /// Returns true for the address of one of the balancer's trusted proxies.
     is_trusted: &'a dyn Fn(IpAddr) -> bool,
-    /// The route that holds the middlewares of the request's listener, if it has any.
-    listener_middlewares: Option<&'a Route>,
+    table: &'a Table,
     /// The request's path after the rewrites that have been applied so far.
     path: String,
     steps: Vec<StepRow>,
@@ -127,9 +126,7 @@ pub fn explain(
         request,
         knows_client: question.client.is_some(),
         is_trusted,
-        listener_middlewares: table
-            .listener_middlewares(&listener.name)
-            .map(|entry| &entry.route),
+        table,
         path: request.path.to_owned(),
         steps: Vec::new(),
     };
@@ -227,17 +224,18 @@ impl Walk<'_> {
             );
         }
         let is_tcp = route.transport.is_tcp();
-        for owner in self.listener_middlewares.into_iter().chain([route]) {
-            for step in &owner.steps {
-                if is_tcp && step.blocks_tcp() {
-                    self.note(step, "this needs HTTP, so the connection is refused");
-                    let summary = "a middleware of the listener refuses TCP connections";
-                    return End::without_status(Outcome::Refused, summary);
-                }
-                let applies = !is_tcp || step.fits_tcp();
-                if applies && let Some(end) = self.apply_step(owner, step) {
-                    return end;
-                }
+        let steps: Vec<&Step> = self.table.steps(self.request.listener, route).collect();
+        let listener_step_count = steps.len() - route.steps.len();
+        for (index, step) in steps.into_iter().enumerate() {
+            if is_tcp && step.blocks_tcp() {
+                self.note(step, "this needs HTTP, so the connection is refused");
+                let summary = "a middleware of the listener refuses TCP connections";
+                return End::without_status(Outcome::Refused, summary);
+            }
+            let tests_every_hop = index >= listener_step_count && route.tests_every_hop();
+            let applies = !is_tcp || step.fits_tcp();
+            if applies && let Some(end) = self.apply_step(step, tests_every_hop) {
+                return end;
             }
         }
         self.apply_action(route)
@@ -287,9 +285,8 @@ impl Walk<'_> {
         // A request without TLS is still secure if it reached a trusted proxy over HTTPS. A
         // redirect to HTTPS would then not help.
         if !self.request.is_secure() {
-            let client = self.request.client;
-            let owners = self.listener_middlewares.into_iter().chain([route]);
-            for redirect in owners.flat_map(|owner| owner.redirects_to_https(client)) {
+            let steps = self.table.steps(self.request.listener, route);
+            for redirect in redirects_to_https(steps, self.request.client) {
                 if let Some(end) = self.redirect(redirect) {
                     return end;
                 }
@@ -300,9 +297,9 @@ impl Walk<'_> {
     }
 
     /// Applies one step of the route. Returns `None` if the request continues after that step.
-    fn apply_step(&mut self, route: &Route, step: &Step) -> Option<End> {
+    fn apply_step(&mut self, step: &Step, tests_every_hop: bool) -> Option<End> {
         // Some routes apply their IP allow and deny lists to every address in `X-Forwarded-For`.
-        if route.tests_every_hop() && self.has_refused_hop(step) {
+        if tests_every_hop && self.has_refused_hop(step) {
             self.note(step, "an address in X-Forwarded-For is refused");
             let summary = "the route refuses an address in X-Forwarded-For";
             return Some(End::with_status(Outcome::Refused, FORBIDDEN, summary));

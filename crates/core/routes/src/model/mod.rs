@@ -34,7 +34,7 @@ pub use self::rewrite::{Rewrite, Rewritten, UnsafePath, resolved_path};
 pub use self::route::{Origin, Priority, Route, TlsNeeds, Transport};
 pub use self::step::{
     AuthServer, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit, InFlightLimit, LimitKey,
-    RateLimit, Secret, Step, User, is_token,
+    RateLimit, Secret, Step, User, is_token, redirects_to_https,
 };
 pub use self::warning::{Effect, Problem, Warning};
 

@@ -79,6 +79,13 @@ impl Redirection {
 }
 
 impl Redirect {
+    pub fn is_to_https(&self) -> bool {
+        matches!(
+            self.target,
+            RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
+        )
+    }
+
     /// Returns the response for a request, or `None` if the redirect does not apply to it. The
     /// response is normally a redirect, but may be one of the refusals `TOO_LONG` and `NO_HOST`.
     ///

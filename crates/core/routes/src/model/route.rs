@@ -5,12 +5,8 @@
 
 use std::cmp::Reverse;
 use std::fmt;
-use std::net::IpAddr;
 
-use super::{
-    Action, AddressSource, Condition, Effect, Problem, Redirect, RedirectTarget, Request, Step,
-    Warning,
-};
+use super::{Action, Condition, Effect, Problem, RedirectTarget, Request, Step, Warning};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Route {
@@ -39,8 +35,6 @@ pub enum Origin {
     Traefik { service: String, router: String },
     /// The catch-all route that the balancer's setting `service` defines.
     Fallback,
-    /// The `middlewares` of a listener. Such a route matches nothing, and only holds their steps.
-    Listener { name: String },
 }
 
 /// Orders routes. Among the routes that match a request, the one with the smallest value wins.
@@ -130,27 +124,12 @@ impl Route {
         redirect.apply(request).is_none()
     }
 
-    /// Returns the route's redirects to HTTPS. If one of the route's IP allow or deny lists refuses
-    /// `client`, the redirects that come after that list are omitted.
-    ///
-    /// The proxy applies these redirects before it requires a client certificate, because a client
-    /// can present one only over TLS.
-    pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
-        let reached = self.steps.iter().take_while(move |step| {
-            *step.address_source() != AddressSource::Client || !step.refuses_client(client)
-        });
-        reached.filter_map(|step| match step {
-            Step::Redirect(redirect) if is_to_https(redirect) => Some(redirect),
-            _ => None,
-        })
-    }
-
     /// True if one of the route's steps, or its action, is a redirect to HTTPS.
     pub fn has_redirect_to_https(&self) -> bool {
-        let is_such_step =
-            |step: &Step| matches!(step, Step::Redirect(redirect) if is_to_https(redirect));
-        self.steps.iter().any(is_such_step)
-            || matches!(&self.action, Action::Redirect(redirect) if is_to_https(redirect))
+        self.steps
+            .iter()
+            .any(|step| step.redirect_to_https().is_some())
+            || matches!(&self.action, Action::Redirect(redirect) if redirect.is_to_https())
     }
 
     /// True if the route's allow and deny lists are checked against the direct peer and every
@@ -202,7 +181,7 @@ impl Route {
     pub(crate) fn subject(&self) -> &str {
         match &self.origin {
             Origin::Fabio { prefix: name, .. } | Origin::Traefik { router: name, .. } => name,
-            Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => "",
+            Origin::Settings { .. } | Origin::Fallback => "",
         }
     }
 
@@ -224,7 +203,6 @@ impl Origin {
             Origin::Fabio { prefix, .. } => prefix.clone(),
             Origin::Traefik { router, .. } => router.clone(),
             Origin::Fallback => "service".to_owned(),
-            Origin::Listener { name } => format!("listener {name}"),
         }
     }
 
@@ -232,7 +210,7 @@ impl Origin {
     pub fn service(&self) -> Option<&str> {
         match self {
             Origin::Fabio { service, .. } | Origin::Traefik { service, .. } => Some(service),
-            Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => None,
+            Origin::Settings { .. } | Origin::Fallback => None,
         }
     }
 }
@@ -298,7 +276,6 @@ impl fmt::Display for Origin {
             Origin::Fabio { service, prefix } => write!(out, "tag {prefix:?} of {service:?}"),
             Origin::Traefik { service, router } => write!(out, "router {router:?} of {service:?}"),
             Origin::Fallback => out.write_str("setting service"),
-            Origin::Listener { name } => write!(out, "middlewares of the listener {name:?}"),
         }
     }
 }
@@ -314,11 +291,4 @@ impl fmt::Display for Transport {
             Transport::TlsPassthrough => "passthrough",
         })
     }
-}
-
-fn is_to_https(redirect: &Redirect) -> bool {
-    matches!(
-        redirect.target,
-        RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
-    )
 }

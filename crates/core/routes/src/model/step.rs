@@ -162,6 +162,14 @@ impl Step {
         )
     }
 
+    /// Returns the step's redirect, if that leads to HTTPS.
+    pub fn redirect_to_https(&self) -> Option<&Redirect> {
+        match self {
+            Step::Redirect(redirect) if redirect.is_to_https() => Some(redirect),
+            _ => None,
+        }
+    }
+
     pub fn is_login(&self) -> bool {
         matches!(self, Step::BasicAuth(_) | Step::ForwardAuth(_))
     }
@@ -305,6 +313,22 @@ impl ForwardAuth {
             + strings_bytes(&self.response_headers)
             + strings_bytes(&self.response_cookies)
     }
+}
+
+/// Returns the redirects to HTTPS among `steps`, up to the first list of addresses that refuses
+/// `client`.
+///
+/// The proxy applies these redirects before it requires a client certificate, because a client can
+/// present one only over TLS.
+pub fn redirects_to_https<'a>(
+    steps: impl Iterator<Item = &'a Step>,
+    client: IpAddr,
+) -> impl Iterator<Item = &'a Redirect> {
+    let refuses = move |step: &Step| {
+        *step.address_source() == AddressSource::Client && step.refuses_client(client)
+    };
+    let reached = steps.take_while(move |step| !refuses(step));
+    reached.filter_map(Step::redirect_to_https)
 }
 
 /// Estimates the heap memory of a list of strings.

@@ -10,7 +10,7 @@ use tribune_sorted::SortedMap;
 use super::block::{Block, Setting, SettingsError, WHOLE_BLOCK};
 use super::certificates::{NEEDS_CERTIFICATE, TlsSettings};
 use super::steps;
-use crate::model::{Action, Condition, Origin, Priority, Route, Step, TlsNeeds, Transport};
+use crate::model::{Step, Transport};
 
 /// An address on which the load balancer accepts connections. Two flags give its kind:
 ///
@@ -138,16 +138,18 @@ fn read_block(mut block: Block<'_>, tls: &TlsSettings) -> Result<Listener, Setti
     })
 }
 
-/// Reads the `middlewares` of each block of the setting `listeners`. For each listener that has
-/// any, this returns a route that holds their steps.
+/// Reads the `middlewares` of each block of the setting `listeners`, and returns their steps by the
+/// listener's name.
 pub(super) fn read_middlewares(
     top: &mut Block<'_>,
+    listeners: &[Listener],
     named: &SortedMap<String, Vec<Step>>,
-) -> Result<Vec<Route>, SettingsError> {
-    let mut holders = Vec::new();
+) -> Result<SortedMap<String, Vec<Step>>, SettingsError> {
+    let mut by_listener = SortedMap::new();
     for mut block in top.blocks("listeners")? {
+        let name: String = block.required("name")?;
         let steps = steps::read_references(&mut block, named)?;
-        let is_tcp = block.text("protocol")?.is_some_and(|word| word == "tcp");
+        let is_tcp = find_by_name(listeners, &name).is_some_and(|listener| listener.is_tcp);
         if is_tcp && let Some(step) = steps.iter().find(|step| !step.fits_tcp()) {
             let reason = format!("is a TCP listener, which cannot do this: {step}");
             return Err(block.error(WHOLE_BLOCK, reason));
@@ -157,25 +159,11 @@ pub(super) fn read_middlewares(
             let reason = format!("cannot rewrite paths, so move this into a route: {step}");
             return Err(block.error(WHOLE_BLOCK, reason));
         }
-        if steps.is_empty() {
-            continue;
+        if !steps.is_empty() {
+            by_listener.insert(name, steps);
         }
-        let name: String = block.required("name")?;
-        holders.push(Route {
-            origin: Origin::Listener { name: name.clone() },
-            priority: Priority::Fallback,
-            listeners: vec![name],
-            transport: Transport::Http,
-            condition: Condition::NEVER,
-            tls: TlsNeeds::default(),
-            steps,
-            action: Action::Respond {
-                status: 404,
-                body: String::new(),
-            },
-        });
     }
-    Ok(holders)
+    Ok(by_listener)
 }
 
 /// Fails if `listener` has the name or the address of an `earlier` one.

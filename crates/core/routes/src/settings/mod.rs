@@ -103,9 +103,9 @@ pub struct Settings {
     pub middlewares: SortedMap<String, Vec<Step>>,
     /// Named ways to call instances, which routes and tags can refer to.
     pub transports: SortedMap<String, Arc<CallOptions>>,
-    /// Holds one route for each listener that has `middlewares`, with their steps. These steps run
-    /// before those of the route that a request or a connection takes.
-    pub listener_middlewares: Vec<Route>,
+    /// The steps of each listener's `middlewares`, by the listener's name. They run before the steps
+    /// of the route that a request or a connection takes.
+    pub listener_middlewares: SortedMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,
     pub tls: TlsSettings,
@@ -257,10 +257,11 @@ impl Settings {
 
         let routes_from_tags = block.flag("routes_from_tags")?;
         let middlewares = steps::read_named(block, https_port)?;
+        let listener_middlewares = listeners::read_middlewares(block, &listeners, &middlewares)?;
         let mut settings = Settings {
             listeners,
             routes: Vec::new(),
-            listener_middlewares: listeners::read_middlewares(block, &middlewares)?,
+            listener_middlewares,
             middlewares,
             transports: named_options::read_transports(block)?,
             routes_from_tags,

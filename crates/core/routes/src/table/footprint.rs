@@ -160,7 +160,7 @@ fn of_origin(origin: &Origin) -> usize {
             service,
             router: name,
         } => of_text(service) + of_text(name),
-        Origin::Settings { .. } | Origin::Fallback | Origin::Listener { .. } => 0,
+        Origin::Settings { .. } | Origin::Fallback => 0,
     }
 }
 

@@ -11,6 +11,7 @@ mod faults;
 mod footprint;
 mod https_hosts;
 mod index;
+mod listener_steps;
 mod maps;
 mod memory;
 mod names;
@@ -29,6 +30,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use self::conflicts::{Candidate, MatchKey};
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 pub use self::index::Index;
+pub use self::listener_steps::ListenerSteps;
 pub use self::maps::FixedHashMap;
 use self::maps::{ArcMap, OrdMap};
 use self::memory::Demands;
@@ -39,8 +41,7 @@ use self::service::Service;
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
 use crate::model::{
-    AddressSource, BackendKey, Connection, Origin, Redirect, Request, Route, Step, Warning,
-    challenge_token,
+    BackendKey, Connection, Redirect, Request, Route, Step, Warning, challenge_token,
 };
 use crate::settings::Settings;
 
@@ -56,8 +57,7 @@ pub struct Table {
     groups: OrdMap<Arc<MatchKey>, Group>,
     http: Index,
     tcp: Index,
-    /// The entries for [`Settings::listener_middlewares`]. They are in neither index.
-    listener_middlewares: Vec<Arc<Entry>>,
+    listener_steps: Vec<Arc<ListenerSteps>>,
     usage: Usage,
     demands: Demands,
     summary: Arc<OnceLock<Summary>>,
@@ -116,7 +116,7 @@ impl Table {
             groups: OrdMap::new(),
             http: Index::default(),
             tcp: Index::default(),
-            listener_middlewares: Vec::new(),
+            listener_steps: Vec::new(),
             usage: Usage::default(),
             demands: Demands::default(),
             summary: Arc::default(),
@@ -142,38 +142,33 @@ impl Table {
             stale.insert(name.clone());
         }
         let groups = self.groups.keys().cloned().collect();
-        self.replace_listener_middlewares(&mut changes);
-        self.refresh(&stale, groups, changes)
+        let new = ListenerSteps::update(&self.listener_steps, &self.settings);
+        let old = std::mem::replace(&mut self.listener_steps, new);
+        // The new steps count first, so that a backend that stays in use is never reported.
+        self.usage.add_listener_steps(&self.listener_steps);
+        let mut changes = self.refresh(&stale, groups, changes);
+        self.usage.remove_listener_steps(&old, &mut changes);
+        changes
     }
 
-    /// Returns the entry with the named listener's middlewares, which run before any route's steps.
-    pub fn listener_middlewares(&self, listener: &str) -> Option<&Arc<Entry>> {
-        let mut entries = self.listener_middlewares.iter();
-        entries.find(|entry| entry.route.is_on(listener))
+    pub fn all_listener_steps(&self) -> &[Arc<ListenerSteps>] {
+        &self.listener_steps
     }
 
-    /// Updates the listeners' entries from the settings. An unchanged one is kept, with its state.
-    fn replace_listener_middlewares(&mut self, changes: &mut Changes) {
-        let mut old = std::mem::take(&mut self.listener_middlewares);
-        let mut routes = self.settings.listener_middlewares.clone();
-        for entry in &old {
-            routes.extend(guard_removed_listener(&entry.route, &self.settings));
-        }
-        for route in routes {
-            let entry = match old.iter().position(|entry| entry.route == route) {
-                Some(position) => old.swap_remove(position),
-                None => {
-                    self.last_id += 1;
-                    let id = RouteId(self.last_id);
-                    let new = Entry::new(id, Candidate::new(route), &self.settings);
-                    let new = Arc::new(new);
-                    changes.routes_added.push(new.clone());
-                    new
-                }
-            };
-            self.listener_middlewares.push(entry);
-        }
-        changes.routes_removed.extend(old);
+    /// Returns the steps of the named listener's middlewares, if it has any.
+    pub fn listener_steps(&self, listener: &str) -> Option<&Arc<ListenerSteps>> {
+        let mut all = self.listener_steps.iter();
+        all.find(|own| own.listener == listener)
+    }
+
+    /// Returns the steps that traffic passes: first those of its listener, and then its route's.
+    pub fn steps<'a>(
+        &'a self,
+        listener: &str,
+        route: &'a Route,
+    ) -> impl Iterator<Item = &'a Step> + use<'a> {
+        let of_listener = self.listener_steps(listener).into_iter();
+        of_listener.flat_map(|own| &own.steps).chain(&route.steps)
     }
 
     /// Takes all instances of a service, whatever their health; none if the service is gone.
@@ -336,9 +331,10 @@ impl Table {
 
     /// True if the named listener redirects the requests of all its routes to HTTPS.
     fn redirects_to_https(&self, listener: &str) -> bool {
-        let middlewares = self.listener_middlewares(listener);
+        let own = self.listener_steps(listener).into_iter();
+        let mut steps = own.flat_map(|own| &own.steps);
         self.settings.https_redirect(listener).is_some()
-            || middlewares.is_some_and(|entry| entry.route.has_redirect_to_https())
+            || steps.any(|step| step.redirect_to_https().is_some())
     }
 
     /// True if it has no route, and keeps nothing for earlier ones.
@@ -454,14 +450,10 @@ impl Table {
             self.merge(key, &mut changes);
         }
         for entry in &changes.routes_removed {
-            if let Some(index) = self.index_of(entry) {
-                index.remove(entry);
-            }
+            self.index_of(entry).remove(entry);
         }
         for entry in &changes.routes_added {
-            if let Some(index) = self.index_of(entry) {
-                index.insert(entry);
-            }
+            self.index_of(entry).insert(entry);
         }
         self.usage.count(&mut changes);
         changes
@@ -594,12 +586,11 @@ impl Table {
         self.groups.insert(key, group);
     }
 
-    /// Returns `None` for the middlewares of a listener, which no lookup should find.
-    fn index_of(&mut self, entry: &Entry) -> Option<&mut Index> {
-        match entry.route.origin {
-            Origin::Listener { .. } => None,
-            _ if entry.route.transport.is_tcp() => Some(&mut self.tcp),
-            _ => Some(&mut self.http),
+    fn index_of(&mut self, entry: &Entry) -> &mut Index {
+        if entry.route.transport.is_tcp() {
+            &mut self.tcp
+        } else {
+            &mut self.http
         }
     }
 }
@@ -614,7 +605,7 @@ impl PartialEq for Choice<'_> {
 }
 
 impl Changes {
-    /// Backends and hosts change only together with routes.
+    /// True if no route has changed, and there is no new warning.
     pub fn is_empty(&self) -> bool {
         self.routes_added.is_empty() && self.routes_removed.is_empty() && self.warnings.is_empty()
     }
@@ -626,20 +617,6 @@ impl Changes {
                 .cloned(),
         );
     }
-}
-
-/// If a reload has removed a protected listener, returns middlewares that refuse every request that
-/// still arrives on the listener's open connections.
-fn guard_removed_listener(middlewares: &Route, settings: &Settings) -> Option<Route> {
-    let mut listeners = settings.listeners.iter();
-    let still_exists = listeners.any(|listener| middlewares.is_on(&listener.name));
-    if still_exists || !middlewares.steps.iter().any(Step::protects) {
-        return None;
-    }
-    Some(Route {
-        steps: vec![Step::Allow(Vec::new(), AddressSource::Client)],
-        ..middlewares.clone()
-    })
 }
 
 /// No service has an empty name.

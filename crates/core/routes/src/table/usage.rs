@@ -7,7 +7,7 @@ use tribune_sorted::SortedMap;
 
 use super::https_hosts::HttpsHosts;
 use super::maps::ArcMap;
-use super::{Changes, Entry, TlsHost};
+use super::{Changes, Entry, ListenerSteps, TlsHost};
 use crate::model::{BackendKey, Condition, Route, Step, Transport};
 
 #[derive(Clone, Default)]
@@ -85,6 +85,20 @@ impl Usage {
                 now if now == before => {}
                 Some(host) => changes.tls_hosts_set.push(host),
                 None => changes.tls_hosts_removed.push(name.to_owned()),
+            }
+        }
+    }
+
+    pub fn add_listener_steps(&mut self, all: &[Arc<ListenerSteps>]) {
+        for key in backends_of(all) {
+            add(&mut self.backends, key, 1);
+        }
+    }
+
+    pub fn remove_listener_steps(&mut self, all: &[Arc<ListenerSteps>], changes: &mut Changes) {
+        for key in backends_of(all) {
+            if add(&mut self.backends, key, -1) == 0 {
+                changes.backends_removed.push(key.clone());
             }
         }
     }
@@ -178,6 +192,11 @@ impl Usage {
             self.hosts.insert(host.name.clone(), Arc::new(usage));
         }
     }
+}
+
+fn backends_of(all: &[Arc<ListenerSteps>]) -> impl Iterator<Item = &BackendKey> {
+    let steps = all.iter().flat_map(|own| &own.steps);
+    steps.filter_map(Step::backend)
 }
 
 /// True for a TCP route for TLS from tags that name no listener.

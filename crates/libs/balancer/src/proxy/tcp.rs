@@ -113,7 +113,17 @@ pub(super) async fn serve_by_settings(rules: Arc<Rules>, client: ClientStream, c
         return deny(client).await;
     };
     let dialer = rules.dialer();
-    let connected = connect(&rules, &service, &dialer, client_ip, None, &mut 0).await;
+    let no_exchange = None;
+    let mut failed_attempts = 0;
+    let connected = connect(
+        &rules,
+        &service,
+        &dialer,
+        client_ip,
+        no_exchange,
+        &mut failed_attempts,
+    )
+    .await;
     let served = count(service.tally.clone(), connected.as_ref().err());
     let Ok(instance) = connected else {
         return;

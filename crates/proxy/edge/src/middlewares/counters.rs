@@ -9,8 +9,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use tribune_routes::model::{Condition, Route, Step, Transport};
+use tribune_routes::model::{Condition, Step, Transport};
 use tribune_sorted::SortedMap;
+
+use super::owner::StepOwner;
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -35,9 +37,7 @@ pub(crate) struct Counter {
 /// both limits have the same place in their route, such as "the second rate limit".
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LimitIdentity {
-    condition: Condition,
-    listeners: Vec<String>,
-    transport: Transport,
+    scope: Scope,
     /// True for a rate limit, and false for an in-flight limit.
     is_rate: bool,
     /// Tells several limits of one route apart. The route's rate limits are numbered from 0 in
@@ -45,21 +45,38 @@ struct LimitIdentity {
     ordinal: usize,
 }
 
+/// The requests that a limit counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Route {
+        condition: Condition,
+        listeners: Vec<String>,
+        transport: Transport,
+    },
+    Listener(String),
+}
+
 impl LimitIdentity {
-    /// Builds the lookup key for the rate limit or in-flight limit at `route.steps[position]`. With
+    /// Builds the lookup key for the rate limit or in-flight limit at `owner.steps()[position]`. With
     /// this key, a new version of the route finds the counter of the old one.
-    fn of(route: &Route, position: usize) -> LimitIdentity {
-        let is_rate = matches!(route.steps.get(position), Some(Step::RateLimit(_)));
+    fn of(owner: StepOwner<'_>, position: usize) -> LimitIdentity {
+        let is_rate = matches!(owner.steps().get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {
             Step::RateLimit(_) => is_rate,
             Step::InFlightLimit(_) => !is_rate,
             _ => false,
         };
-        let earlier_steps = route.steps.iter().take(position);
+        let earlier_steps = owner.steps().iter().take(position);
+        let scope = match owner {
+            StepOwner::Route(route) => Scope::Route {
+                condition: route.condition.clone(),
+                listeners: route.listeners.clone(),
+                transport: route.transport,
+            },
+            StepOwner::Listener(own) => Scope::Listener(own.listener.clone()),
+        };
         LimitIdentity {
-            condition: route.condition.clone(),
-            listeners: route.listeners.clone(),
-            transport: route.transport,
+            scope,
             is_rate,
             ordinal: earlier_steps.filter(is_same_kind).count(),
         }
@@ -67,10 +84,10 @@ impl LimitIdentity {
 }
 
 impl Counters {
-    /// Returns the counter for the rate limit or in-flight limit at `route.steps[position]`. If a
+    /// Returns the counter for the rate limit or in-flight limit at `owner.steps()[position]`. If a
     /// limit with the same `LimitIdentity` already has a counter, that counter is reused.
-    pub fn of(&mut self, route: &Route, position: usize) -> Arc<Counter> {
-        let identity = LimitIdentity::of(route, position);
+    pub fn of(&mut self, owner: StepOwner<'_>, position: usize) -> Arc<Counter> {
+        let identity = LimitIdentity::of(owner, position);
         if let Some(counter) = self.by_identity.get(&identity).and_then(Weak::upgrade) {
             return counter;
         }

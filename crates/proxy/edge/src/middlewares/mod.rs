@@ -9,6 +9,7 @@ pub(crate) mod error_pages;
 pub(crate) mod forward_auth;
 pub(crate) mod headers;
 pub(crate) mod in_flight;
+pub(crate) mod owner;
 pub(crate) mod rate_limit;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -20,9 +21,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::{Refusal, set_path};
-use tribune_routes::model::{
-    Compression, Cors, LimitKey, Redirect, Rewrite, Rewritten, Route, Step,
-};
+use tribune_routes::model::{Compression, Cors, LimitKey, Redirect, Rewrite, Rewritten, Step};
 
 use self::basic_auth::{BasicAuth, UserFiles};
 use self::counters::Counters;
@@ -30,6 +29,7 @@ use self::error_pages::ErrorPages;
 use self::forward_auth::ForwardAuth;
 use self::headers::{Edits, host_of};
 use self::in_flight::InFlight;
+use self::owner::StepOwner;
 use self::rate_limit::RateLimit;
 use crate::backends::Backends;
 
@@ -39,8 +39,8 @@ pub(crate) enum PlannedStep {
     Rewrite(Rewrite),
     RequestHeaders(Edits),
     ResponseHeaders(Edits),
-    /// An allow list or a deny list.
-    Addresses(Box<Step>),
+    /// An allow list or a deny list, which needs no state.
+    Addresses,
     RateLimit(RateLimit),
     /// A limit on the number of requests that run at the same time.
     InFlight(InFlight),
@@ -62,27 +62,39 @@ pub(crate) enum Authentication {
 }
 
 impl PlannedStep {
-    /// Prepares `step`, which is at the index `position` among the steps of `route`.
-    pub fn new(
+    /// Prepares all steps of a route or a listener.
+    pub fn all_of(
+        owner: StepOwner<'_>,
+        backends: &mut Backends,
+        user_files: &mut UserFiles,
+        counters: &mut Counters,
+    ) -> Vec<PlannedStep> {
+        let plan = |(position, step)| {
+            PlannedStep::new(step, owner, position, backends, user_files, counters)
+        };
+        owner.steps().iter().enumerate().map(plan).collect()
+    }
+
+    /// Prepares `step`, which is at the index `position` among the steps of `owner`.
+    fn new(
         step: &Step,
-        route: &Route,
+        owner: StepOwner<'_>,
         position: usize,
         backends: &mut Backends,
         user_files: &mut UserFiles,
         counters: &mut Counters,
     ) -> PlannedStep {
-        let origin = &route.origin;
         match step {
             Step::Redirect(redirect) => PlannedStep::Redirect(redirect.clone()),
             Step::Rewrite(rewrite) => PlannedStep::Rewrite(rewrite.clone()),
             Step::RequestHeaders(edits) => PlannedStep::RequestHeaders(Edits::of_request(edits)),
             Step::ResponseHeaders(edits) => PlannedStep::ResponseHeaders(Edits::new(edits)),
-            Step::Allow(..) | Step::Deny(_) => PlannedStep::Addresses(Box::new(step.clone())),
+            Step::Allow(..) | Step::Deny(_) => PlannedStep::Addresses,
             Step::RateLimit(limit) => {
-                PlannedStep::RateLimit(RateLimit::new(limit, counters.of(route, position)))
+                PlannedStep::RateLimit(RateLimit::new(limit, counters.of(owner, position)))
             }
             Step::InFlightLimit(limit) => {
-                PlannedStep::InFlight(InFlight::new(limit, counters.of(route, position)))
+                PlannedStep::InFlight(InFlight::new(limit, counters.of(owner, position)))
             }
             Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit {
                 bytes_max: *bytes_max,
@@ -93,14 +105,14 @@ impl PlannedStep {
                 PlannedStep::ErrorPages(Box::new(ErrorPages::new(pages, backends)))
             }
             Step::BasicAuth(auth) => {
-                let auth = BasicAuth::new(auth, origin, user_files);
+                let auth = BasicAuth::new(auth, owner, user_files);
                 PlannedStep::Authentication(Authentication::Basic(Box::new(auth)))
             }
             Step::ForwardAuth(auth) => match ForwardAuth::new(auth, backends) {
                 Ok(auth) => PlannedStep::Authentication(Authentication::Forward(Box::new(auth))),
                 Err(error) => {
                     tracing::warn!(
-                        %origin,
+                        origin = %owner,
                         %error,
                         "a route refuses all requests: correct the settings of its authentication \
                          server"

@@ -22,13 +22,14 @@ use tokio::time::timeout;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
 use tribune_base::task::spawn_blocking;
-use tribune_routes::model::{self, Origin};
+use tribune_routes::model;
 
 use self::hash::PasswordHash;
 pub(crate) use self::users::UserFiles;
 pub use self::users::UsersError;
 use self::users::{Users, UsersFile};
 use super::headers::{remove_spellings, set};
+use super::owner::StepOwner;
 use crate::lock;
 
 /// How many requests per route may wait for a password hash. Further ones get status 503.
@@ -75,10 +76,10 @@ struct Credentials {
 }
 
 impl BasicAuth {
-    pub fn new(auth: &model::BasicAuth, origin: &Origin, files: &mut UserFiles) -> BasicAuth {
+    pub fn new(auth: &model::BasicAuth, owner: StepOwner<'_>, files: &mut UserFiles) -> BasicAuth {
         let (users, problems) = Users::of(&auth.users);
         for error in problems {
-            tracing::warn!(%origin, %error, "a user of a route cannot log in");
+            tracing::warn!(origin = %owner, %error, "a user of a route cannot log in");
         }
         let challenge = challenge_header(&auth.realm);
         BasicAuth {
@@ -89,7 +90,7 @@ impl BasicAuth {
             user_header: auth.user_header.as_ref().and_then(|name| name.parse().ok()),
             waiting_places: Semaphore::new(WAITING_LOGINS_MAX),
             route_turn: Arc::new(Semaphore::new(1)),
-            service: origin.service().map(String::from),
+            service: owner.service().map(String::from),
         }
     }
 
@@ -254,6 +255,8 @@ pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
 
 #[cfg(test)]
 mod tests {
+    use tribune_routes::settings::Settings;
+
     use std::pin::pin;
     use std::task::{Context, Waker};
 
@@ -266,8 +269,11 @@ mod tests {
             service_turns: Mutex::default(),
         };
         let route = |service: &str| {
-            let origin = Origin::Settings { position: 0 };
-            let auth = BasicAuth::new(&Default::default(), &origin, &mut UserFiles::default());
+            let block =
+                serde_json::json!({ "listen": ":80", "request_id": true, "service": "web" });
+            let settings = Settings::split(&block).unwrap().front_door.unwrap();
+            let owner = StepOwner::Route(&settings.routes[0]);
+            let auth = BasicAuth::new(&Default::default(), owner, &mut UserFiles::default());
             BasicAuth {
                 service: Some(service.to_owned()),
                 ..auth
