@@ -146,7 +146,7 @@ pub const TOPICS: &[Topic] = &[
             load_balancer.traefik_enable_by_default load_balancer.traefik_default_rule \
             load_balancer.traefik_default_listeners load_balancer.traefik_connect_by_default \
             load_balancer.traefik_client_address load_balancer.traefik_shared_from \
-            load_balancer.tls_options",
+            load_balancer.traefik_https_needs_tls load_balancer.tls_options",
     },
     Topic {
         title: "Front door logs and traces",

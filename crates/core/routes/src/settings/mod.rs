@@ -71,13 +71,14 @@ pub const KEYS: &[&str] = &[
     "traefik_default_listeners",
     "traefik_default_rule",
     "traefik_enable_by_default",
+    "traefik_https_needs_tls",
     "traefik_prefix",
     "traefik_shared_from",
     "transports",
 ];
 
 /// The keys that have an effect only with `routes_from_tags = true`.
-const TAG_KEYS: [&str; 12] = [
+const TAG_KEYS: [&str; 13] = [
     "allowed_auth_urls",
     "allowed_hosts",
     "allowed_user_files",
@@ -88,6 +89,7 @@ const TAG_KEYS: [&str; 12] = [
     "traefik_default_listeners",
     "traefik_default_rule",
     "traefik_enable_by_default",
+    "traefik_https_needs_tls",
     "traefik_prefix",
     "traefik_shared_from",
 ];
@@ -137,6 +139,8 @@ pub struct TagSettings {
     pub traefik_enable_by_default: bool,
     /// True to call a service through the mesh unless its Traefik tags say otherwise.
     pub traefik_connect_by_default: bool,
+    /// True if a Traefik router without `tls` gets no HTTPS requests.
+    pub traefik_https_needs_tls: bool,
     /// The listeners of a Traefik router without `entryPoints`. Empty for all listeners.
     pub traefik_default_listeners: Vec<String>,
     /// The names of the Consul services that share their Traefik definitions (`middlewares` and
@@ -346,6 +350,7 @@ impl TagSettings {
             traefik_enable_by_default: block.flag("traefik_enable_by_default")?,
             traefik_connect_by_default: block.flag("traefik_connect_by_default")?,
             traefik_default_listeners: block.list("traefik_default_listeners")?,
+            traefik_https_needs_tls: block.flag("traefik_https_needs_tls")?,
             traefik_shared_from: block.list("traefik_shared_from")?,
             datacenter: defaults.datacenter,
             allowed_hosts: AllowedHosts::read(block)?,
@@ -368,6 +373,7 @@ impl Default for TagSettings {
             traefik_enable_by_default: false,
             traefik_connect_by_default: false,
             traefik_default_listeners: Vec::new(),
+            traefik_https_needs_tls: false,
             traefik_shared_from: Vec::new(),
             datacenter: String::new(),
             allowed_hosts: None,

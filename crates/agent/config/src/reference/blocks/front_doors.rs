@@ -108,6 +108,9 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.traefik_default_listeners" "list of strings" "all listeners"
         : "The listeners of a Traefik router that names no `entryPoints`. Set it to keep such \
            routers off a public listener.";
+    "load_balancer.traefik_https_needs_tls" "boolean" "`false`"
+        : "Serves HTTPS only for the Traefik routers that have `tls`. Set it if your entry point \
+           for HTTPS has no `http.tls` in Traefik.";
     "load_balancer.traefik_connect_by_default" "boolean" "`false`"
         : "Calls every service with Traefik tags through the mesh, unless it has \
            `traefik.consulcatalog.connect=false`. It needs `mesh_service`.";

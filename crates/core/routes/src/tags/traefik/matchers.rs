@@ -205,7 +205,8 @@ impl Translator<'_> {
     }
 
     fn host(&mut self, host: &str) -> Result<Condition, Failure> {
-        if host == "*" && self.protocol == Protocol::Tcp {
+        // Source for HTTP: Traefik's migration guide for 3.7.7.
+        if host == "*" && (self.protocol == Protocol::Tcp || self.syntax != Some(Syntax::V2)) {
             return Ok(Condition::ALWAYS);
         }
         if is_host_name(host) {

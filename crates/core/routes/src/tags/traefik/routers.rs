@@ -198,7 +198,10 @@ fn read_matching(
     } else {
         entry_points.into_iter().map(shortened).collect()
     };
-    let transport = read_transport(protocol, options, &mut parts);
+    let transport = match read_transport(protocol, options, &mut parts) {
+        Transport::HttpOrHttps if reader.settings.traefik_https_needs_tls => Transport::Http,
+        transport => transport,
+    };
     if transport == Transport::Tcp && tests_host(&condition) {
         let reason = "a server name needs TLS, so add the option tls, or use HostSNI(`*`)";
         return Err(invalid(&options.name("rule"), reason));

@@ -120,7 +120,8 @@ fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<Sticky
     let has_cookie = !cookie.is_empty();
     // The tags `sticky=false` and `sticky.cookie=false` turn the cookie off. Nothing follows
     // `sticky` or `cookie` in their keys, so they are read as the option `""`.
-    let sticky_flag = sticky.optional_flag("")?;
+    // Traefik also accepts `sticky` without a value.
+    let sticky_flag = sticky.optional_flag("").unwrap_or_default();
     let cookie_flag = cookie.optional_flag("")?;
     sticky.finish()?;
     let is_turned_off = sticky_flag == Some(false) || cookie_flag == Some(false);

@@ -387,3 +387,20 @@ fn a_router_without_tls_loses_no_request_to_another_service_alone() {
         ["plain", "secure"]
     );
 }
+
+#[test]
+fn the_operator_can_keep_routers_without_tls_off_https() {
+    let mut table = table(json!({"traefik_https_needs_tls": true}));
+    let tags = [
+        "traefik.enable=true",
+        "traefik.http.routers.r.rule=Host(`a`)",
+    ];
+    register(&mut table, "web", &[&tags]);
+    let secure = Request {
+        listener: "https",
+        is_tls: true,
+        ..request("a", "/")
+    };
+    assert_eq!(router(&table, "http", "/"), "r");
+    assert!(table.lookup(&secure).is_err());
+}

@@ -702,3 +702,23 @@ fn a_fabio_route_for_grpc_with_a_host_says_that_dsthost_does_not_count() {
     register(&mut table, "pay", &[&["urlprefix-test/pay.Pay proto=grpc"]]);
     assert!(table.warnings()[0].to_string().contains("dsthost"));
 }
+
+#[test]
+fn a_star_as_the_host_matches_every_host_unless_the_router_asks_for_traefik_2() {
+    let any_host = "traefik.http.routers.r.rule=Host(`*`)";
+    for (syntax, expected, warning_count) in [("default", "web", 0), ("v2", "NoRoute", 1)] {
+        let mut table = table(json!({}));
+        let syntax = format!("traefik.http.routers.r.rulesyntax={syntax}");
+        register(&mut table, "web", &[&[ENABLE, any_host, &syntax]]);
+        assert_eq!(destination(&table, "a.example.org", "/"), expected);
+        assert_eq!(table.warnings().len(), warning_count);
+    }
+}
+
+#[test]
+fn the_option_sticky_without_a_value_does_not_disable_its_route() {
+    let mut table = table(json!({}));
+    let sticky = "traefik.http.services.s.loadbalancer.sticky";
+    register(&mut table, "web", &[&[ENABLE, RULE, sticky]]);
+    assert_eq!(destination(&table, "a", "/"), "web");
+}
