@@ -179,7 +179,8 @@ def test_both_proxies_treat_a_request_alike(sent):
 
 
 def register(agent: Agent, name: str, tags: list[str]) -> None:
-    agent.api.register(name, INSTANCE_PORT, Address="127.0.0.1", Tags=["traefik.enable=true", *tags])
+    tags = ["traefik.enable=true", *tags]
+    agent.api.register(name, INSTANCE_PORT, Address="127.0.0.1", Tags=tags)
 
 
 def send(request: Request, proxy: str) -> dict[str, object]:

@@ -114,7 +114,7 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.traefik_connect_by_default" "boolean" "`false`"
         : "Calls every service with Traefik tags through the mesh, unless it has \
            `traefik.consulcatalog.connect=false`. It needs `mesh_service`.";
-    "load_balancer.traefik_client_address" "string" "`\"forwarded\"`"
+    "load_balancer.traefik_client_address" "string" "the forwarded address"
         : "The address that Traefik's allow lists, limits and `ClientIP` test behind one of the \
            `trusted_proxies`. `\"forwarded\"` is the client that the proxy names. `\"peer\"` is \
            the proxy itself, as in Traefik.";
