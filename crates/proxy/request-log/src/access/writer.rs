@@ -5,7 +5,7 @@
 //! a lock. The writing thread empties all shards in each round, and counts the lines that are lost.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,15 +120,64 @@ impl Sink {
         match self {
             Sink::Stdout => io::stdout().write_all(lines),
             Sink::Stderr => io::stderr().write_all(lines),
-            Sink::File(path) => File::options()
-                .create(true)
-                .append(true)
-                .open(path)?
-                .write_all(lines),
+            Sink::File(path) => {
+                let mut file = File::options().create(true).append(true).open(path)?;
+                let outcome = write_counted(&mut file, lines);
+                outcome.map_err(|(written_bytes, error)| {
+                    // The error of the write says more than a failure to clean up after it.
+                    let _ = remove_partial_line(&mut file, lines, written_bytes);
+                    error
+                })
+            }
         }
     }
+}
+
+/// Writes all of `lines`. A failure comes with the number of bytes that were written before it.
+fn write_counted(output: &mut impl Write, lines: &[u8]) -> Result<(), (usize, io::Error)> {
+    let mut written_bytes = 0;
+    while let Some(rest @ [_, ..]) = lines.get(written_bytes..) {
+        match output.write(rest) {
+            Ok(0) => return Err((written_bytes, io::ErrorKind::WriteZero.into())),
+            Ok(bytes) => written_bytes += bytes,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err((written_bytes, error)),
+        }
+    }
+    Ok(())
+}
+
+/// Cuts off the incomplete line that a full disk has left at the end of `file`, after it took only
+/// `written_bytes` of `lines`. The next line would otherwise be joined to it, and be unreadable.
+fn remove_partial_line(file: &mut File, lines: &[u8], written_bytes: usize) -> io::Result<()> {
+    let written = lines.iter().take(written_bytes);
+    let partial_bytes = written.rev().take_while(|byte| **byte != b'\n').count() as u64;
+    let end = file.stream_position()?;
+    // Leave the file alone if another process has appended to it or truncated it meanwhile.
+    if partial_bytes > 0 && file.metadata()?.len() == end {
+        file.set_len(end.saturating_sub(partial_bytes))?;
+    }
+    Ok(())
 }
 
 /// How long lines accumulate before they are written. The delay is short enough for somebody who
 /// follows the log live.
 const GATHER_TIME: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_leaves_only_whole_lines() {
+        let lines = b"first\nsecond\n";
+        for (room_bytes, expected) in [(3, "old\n"), (6, "old\nfirst\n"), (9, "old\nfirst\n")] {
+            let mut disk = vec![0; room_bytes];
+            let (written_bytes, _) = write_counted(&mut disk.as_mut_slice(), lines).unwrap_err();
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(&[b"old\n", &*disk].concat()).unwrap();
+            remove_partial_line(file.as_file_mut(), lines, written_bytes).unwrap();
+            assert_eq!(std::fs::read_to_string(file.path()).unwrap(), expected);
+        }
+    }
+}
