@@ -9,6 +9,7 @@
 //! - In an existing configuration, a later run changes only the gossip key, the join token,
 //!   `retry_join` and `bootstrap_expect`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::net::IpAddr;
@@ -32,7 +33,7 @@ use super::setup_files::{
 };
 use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
-use super::{setup_gossip_key, setup_join_token};
+use super::{setup_front_door, setup_gossip_key, setup_join_token};
 
 pub const COMMAND: Command = Command {
     name: "setup",
@@ -88,6 +89,11 @@ the directory of the first one as -primary:
             "The SecretID of the token with which new client agents join, for example to replace \
              one that has leaked. In a running cluster, first create the token with the policy \
              tribune-new-node. By default, the first run generates one.",
+        ),
+        Flag::list(
+            "front-door",
+            "The node names of the client agents that will run a front door, separated by commas. \
+             Each gets a token that can read routes and order certificates.",
         ),
         Flag::uint(
             "days",
@@ -175,6 +181,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let primary_change = setup_primary::update(&out, flags, &mut plan, is_first_run)?;
     let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named_servers, flags)?;
+    let front_doors = setup_front_door::add_to_plan(&mut plan, flags)?;
     let join_token = setup_join_token::from_flag(console, flags, &plan)?;
     let key_change = setup_gossip_key::replace(&out, &mut plan, flags)?;
     let has_new_key = key_change.is_some() && !is_first_run;
@@ -201,6 +208,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     writer.write_all(&earlier_servers)?;
     let changes = writer.changes;
+    for (name, text) in setup_front_door::files(&plan, &front_doors) {
+        out.write(&name, &text)?;
+    }
     // The settings are saved last. If this run fails halfway, the next one still reads the old
     // settings, finds the same changes to make, and completes them.
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
@@ -212,8 +222,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.print(&setup_join_token::advice(console.program(), &out));
     }
     // Without changed directories, `summary` says "Nothing to do". That would be wrong if the
-    // gossip key, the join token or the primary datacenter has changed.
-    let has_other_changes = has_new_key || has_new_join_token || primary_change.is_some();
+    // gossip key, the join token, the primary datacenter or a front door has changed.
+    let has_other_changes =
+        has_new_key || has_new_join_token || primary_change.is_some() || !front_doors.is_empty();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
             console.program(),
@@ -226,6 +237,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.program(),
         &plan,
         primary_change,
+    ));
+    console.print(&setup_front_door::advice(
+        console.program(),
+        &out.0,
+        &plan,
+        &front_doors,
+        is_new_primary,
     ));
     console.print(&removal_advice(
         console.program(),
@@ -582,6 +600,7 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
         dns_token: Uuid::new_v4(),
         join_token: Uuid::new_v4(),
         recovery_token: Uuid::new_v4(),
+        front_door_tokens: BTreeMap::new(),
     })
 }
 

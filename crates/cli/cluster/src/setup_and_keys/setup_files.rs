@@ -1,6 +1,7 @@
 //! The contents of the files that the `setup` command writes for a secured cluster: the
 //! configuration of servers and of client agents, and the first ACL tokens.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,17 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
 /// The description of the token with which new client agents get their certificates.
 pub(super) const JOIN_TOKEN_DESCRIPTION: &str = "New client agents";
+
+pub(super) const FRONT_DOOR_POLICY: &str = "tribune-front-door";
+/// What a front door needs, in addition to the node identity of its agent. The token is also the
+/// agent's `dns` token, so it may read prepared queries.
+pub(super) const FRONT_DOOR_RULES: &str = r#"service_prefix "" { policy = "read" }
+node_prefix "" { policy = "read" }
+query_prefix "" { policy = "read" }
+key_prefix "tribune/acme/" { policy = "write" }
+key_prefix "tribune/certificate-reports/" { policy = "write" }
+session_prefix "" { policy = "write" }
+"#;
 
 /// The id of the built-in policy that allows everything.
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
@@ -44,6 +56,9 @@ pub(super) struct ClusterPlan {
     /// The primary datacenter, or `None` if this datacenter is the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<PrimaryPlan>,
+    /// The secret of each front door's token, by the name of its node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub front_door_tokens: BTreeMap<String, Uuid>,
 }
 
 /// What a secondary datacenter needs to know about the primary.
@@ -176,29 +191,51 @@ acl {{
     /// starts with.
     pub fn first_tokens(&self, management: Uuid) -> String {
         let policy = Uuid::new_v4();
-        let rows = json!({
-            "Policies": [{
-                "ID": policy,
-                "Name": NEW_NODE_POLICY,
-                "Description": "Gets the certificate for a new node name",
-            }],
-            "Tokens": [{
+        let mut policies = vec![json!({
+            "ID": policy,
+            "Name": NEW_NODE_POLICY,
+            "Description": "Gets the certificate for a new node name",
+        })];
+        let mut tokens = vec![
+            json!({
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": management,
                 "Description": "Management token of setup",
                 "Policies": [{ "ID": MANAGEMENT_POLICY }],
-            }, {
+            }),
+            json!({
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": self.dns_token,
                 "Description": "DNS of servers",
                 "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
-            }, {
+            }),
+            json!({
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": self.join_token,
                 "Description": JOIN_TOKEN_DESCRIPTION,
                 "Policies": [{ "ID": policy }],
-            }],
-        });
+            }),
+        ];
+
+        let front_door_policy = Uuid::new_v4();
+        if !self.front_door_tokens.is_empty() {
+            policies.push(json!({
+                "ID": front_door_policy,
+                "Name": FRONT_DOOR_POLICY,
+                "Description": "Reads routes and orders certificates",
+                "Rules": FRONT_DOOR_RULES,
+            }));
+        }
+        for (node, secret) in &self.front_door_tokens {
+            tokens.push(json!({
+                "AccessorID": Uuid::new_v4(),
+                "SecretID": secret,
+                "Description": format!("Front door on {node}"),
+                "Policies": [{ "ID": front_door_policy }],
+                "NodeIdentities": [{ "NodeName": node, "Datacenter": self.datacenter }],
+            }));
+        }
+        let rows = json!({ "Policies": policies, "Tokens": tokens });
         format!("{rows:#}\n")
     }
 }

@@ -43,7 +43,11 @@ pub(super) fn from_flag(
     let is_server_token = secret == plan.dns_token
         || secret == plan.recovery_token
         || Some(secret) == replication_token;
-    if is_server_token || is_operator_token(console, text) {
+    let is_front_door_token = plan
+        .front_door_tokens
+        .values()
+        .any(|token| *token == secret);
+    if is_server_token || is_front_door_token || is_operator_token(console, text) {
         return Err(Failure::text(
             "-join-token: this token already has another use, and every client machine would get \
              it: create a separate token",

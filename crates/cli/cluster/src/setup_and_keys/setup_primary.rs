@@ -7,6 +7,8 @@
 //! In a secondary datacenter's plan, the field `primary` holds the name and the servers of the
 //! primary datacenter. In the primary's own plan, that field is `None`.
 
+use std::collections::BTreeMap;
+
 use tribune_cli_base::{Failure, Parsed};
 use uuid::Uuid;
 
@@ -94,6 +96,7 @@ impl Primary {
             servers,
             recovery_token,
             primary: Some(link_to_primary),
+            front_door_tokens: BTreeMap::new(),
             ..self.plan
         })
     }
