@@ -32,6 +32,20 @@ pub fn in_own_datacenter(client: &Client) -> Client {
     client
 }
 
+/// Returns the token that the client's token file contains now, or last did. Returns `None` if the
+/// client has no such file.
+pub fn token_in_file(client: &Client) -> Option<crate::Token> {
+    client.0.token_file.as_ref()?.token()
+}
+
+/// Returns a clone of `client` that uses `token`, and reads no token file.
+pub fn with_fixed_token(client: &Client, token: crate::Token) -> Client {
+    let mut client = client.clone();
+    client.0.token_file = None;
+    client.0.fixed_token = Some(token);
+    client
+}
+
 /// The settings of a client.
 pub fn config(client: &Client) -> &crate::Config {
     let (config, _) = client.0.settings();

@@ -122,6 +122,8 @@ Start an agent with one of these:
     -config-dir=DIR                                 with data_dir and more in files";
 
 fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
+    // Claim systemd's sockets before any child process can inherit them.
+    tribune_os::net::activation::listeners();
     let args = tribune_config::parse_agent_args(args)?;
     let mut loaded = tribune_config::load(&args, &Machine)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -516,6 +518,7 @@ impl Agent {
             .prepare(Owner::Agent(&config), ENDING_TIME_MAX)
             .await?;
         load_balancers.replace(prepared)?;
+        load_balancers.close_unused_ports();
         // Open the gRPC ports last, so that a listener that is explicitly configured with gRPC's
         // default port number gets that port.
         listeners.open_grpc(&handle, &mut self.tasks).await;
@@ -544,11 +547,12 @@ impl Agent {
     /// for `participant` to write its data to disk.
     async fn shut_down(
         mut self,
-        reloader: Reloader,
+        mut reloader: Reloader,
         participant: Participant,
         outcome: Result<(), Failure>,
         must_leave: bool,
     ) -> Result<(), Failure> {
+        reloader.load_balancers.announce_stop();
         // The last report comes first, because a server that has left cannot reach the leader.
         self.reporting.shutdown().await;
         report_stop(&reloader.handle.api()).await;
@@ -561,10 +565,11 @@ impl Agent {
         let Reloader {
             mut watches,
             listeners,
-            load_balancers,
+            mut load_balancers,
             ..
         } = reloader;
         watches.replace(Vec::new()).await;
+        load_balancers.wind_down().await;
         load_balancers.stop().await;
         // If this server leads, pass the leadership on, so that clients need not await an election.
         participant.hand_over().await;

@@ -15,10 +15,14 @@ use tribune_reporting::Outcomes;
 use tribune_state::acl::AgentTokens;
 
 use crate::queries::QueryLimit;
+use crate::token_file::CurrentToken;
 
 /// The longest pause between failed requests, so that a balancer reads the catalog soon after its
 /// agent is back.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The pause between two reads of the token file.
+const TOKEN_FILE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The chunks of a streamed HTTP response.
 pub type Parts = BoxStream<'static, Result<Bytes, Error>>;
@@ -53,6 +57,17 @@ pub trait AgentApi: Send + Sync {
     /// still use the old token, and should then be restarted.
     fn tokens(&self) -> watch::Receiver<AgentTokens>;
 
+    /// Waits for a limited time until an agent that has just started has put its own services back
+    /// into the catalog. A balancer that read the catalog earlier would answer 404 for them.
+    fn wait_for_own_services(&self) -> BoxFuture<'_, ()> {
+        std::future::ready(()).boxed()
+    }
+
+    /// Looks for a new token right now. If there is one, [`AgentApi::tokens`] signals it.
+    fn refresh_token(&self) -> BoxFuture<'_, ()> {
+        std::future::ready(()).boxed()
+    }
+
     /// Returns a handle to the Tribune cluster, through which load balancers share the TLS
     /// certificates that they obtain by ACME.
     fn cluster(&self) -> tribune_acme::Cluster;
@@ -61,6 +76,7 @@ pub trait AgentApi: Send + Sync {
 /// An agent in another process.
 pub struct RemoteAgent {
     client: Client,
+    token: CurrentToken,
     queries: QueryLimit,
     outcomes: Outcomes,
 }
@@ -76,16 +92,25 @@ impl RemoteAgent {
     /// `outcomes` are those of this process, which it reports through the agent.
     pub fn new(client: Client, outcomes: Outcomes) -> RemoteAgent {
         RemoteAgent {
+            token: CurrentToken::new(client.clone()),
             client,
             queries: QueryLimit::default(),
             outcomes,
+        }
+    }
+
+    /// Switches to each new token in the client's token file. Returns only if there is no file.
+    pub async fn follow_token_file(&self) {
+        while self.token.has_file() {
+            tokio::time::sleep(TOKEN_FILE_PAUSE).await;
+            self.token.refresh().await;
         }
     }
 }
 
 impl AgentApi for RemoteAgent {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-        raw::fetch(&self.client, target).boxed()
+        async move { raw::fetch(&self.token.client(), target).await }.boxed()
     }
 
     fn query_limit(&self) -> Option<&QueryLimit> {
@@ -102,7 +127,7 @@ impl AgentApi for RemoteAgent {
                 .iter()
                 .map(|(name, value)| (*name, value.as_str()))
                 .collect();
-            let download = raw::stream(&self.client, route, &params).await?;
+            let download = raw::stream(&self.token.client(), route, &params).await?;
             let parts = stream::try_unfold(download, |mut download| async move {
                 let next_part = download.next().await?;
                 Ok(next_part.map(|part| (part, download)))
@@ -112,11 +137,11 @@ impl AgentApi for RemoteAgent {
     }
 
     fn tokens(&self) -> watch::Receiver<AgentTokens> {
-        // This load balancer reaches its agent over HTTP, with an ACL token that never changes. So
-        // return a channel whose sender is already dropped. `Receiver::changed` then returns an
-        // error at once, which callers must take to mean that the token will never change.
-        let (_, receiver) = watch::channel(AgentTokens::default());
-        receiver
+        self.token.changes()
+    }
+
+    fn refresh_token(&self) -> BoxFuture<'_, ()> {
+        self.token.refresh().boxed()
     }
 
     fn cluster(&self) -> tribune_acme::Cluster {
@@ -124,6 +149,13 @@ impl AgentApi for RemoteAgent {
         tribune_acme::Cluster::of_client(self.client.clone())
             .with_report_keys_if(move || outcomes.are_reports_refused())
     }
+}
+
+/// Call this after a request has been denied. Returns true if the token has been replaced since
+/// `seen` last noticed a change. The denial then concerns the old token, and can be ignored.
+pub(crate) async fn has_new_token(api: &dyn AgentApi, seen: &watch::Receiver<AgentTokens>) -> bool {
+    api.refresh_token().await;
+    seen.has_changed().unwrap_or(false)
 }
 
 impl Denial {

@@ -15,6 +15,7 @@ use crate::agent_api::AgentApi;
 use crate::identity::Identity;
 use crate::instances::{self, InstanceSink};
 use crate::mesh_instances;
+use crate::saved::SavedCatalog;
 use crate::update_failures::UpdateFailures;
 
 /// The load balancer's current identity in the service mesh, or `None` if it has none.
@@ -27,6 +28,7 @@ pub(crate) async fn follow_all(
     api: Arc<dyn AgentApi>,
     identities: Identities,
     failures: UpdateFailures,
+    saved: Option<SavedCatalog>,
 ) {
     let mut followers = JoinSet::new();
     loop {
@@ -34,12 +36,13 @@ pub(crate) async fn follow_all(
         let api = api.clone();
         let identities = identities.clone();
         let failures = failures.clone();
+        let saved = saved.clone();
         // Discard the results of finished tasks, so that they do not pile up.
         while followers.try_join_next().is_some() {}
         followers.spawn(boxed(async move {
             tokio::select! {
                 () = catalog_watch.unused() => {}
-                () = follow(&catalog_watch, &*api, identities, &failures) => {}
+                () = follow(&catalog_watch, &*api, identities, &failures, saved.as_ref()) => {}
             }
         }));
     }
@@ -50,6 +53,7 @@ async fn follow(
     api: &dyn AgentApi,
     identities: Identities,
     failures: &UpdateFailures,
+    saved: Option<&SavedCatalog>,
 ) {
     let source = catalog_watch.source();
     if source.is_mesh {
@@ -57,6 +61,13 @@ async fn follow(
         // with the backend would fail, and healthy instances would be ejected.
         wait_for_certificate(identities).await;
         mesh_instances::follow(source, api, catalog_watch, failures).await;
+    } else if let Some(saved) = saved {
+        let sink = saved.record(source, catalog_watch);
+        let following = async {
+            api.wait_for_own_services().await;
+            instances::follow(source, api, &sink, failures).await;
+        };
+        tokio::join!(following, sink.restore_if_unanswered());
     } else {
         instances::follow(source, api, catalog_watch, failures).await;
     }

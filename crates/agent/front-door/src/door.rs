@@ -9,6 +9,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -16,7 +17,7 @@ use tribune_acme::Store;
 use tribune_balancer::proxy::Proxy;
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_base::Failure;
-use tribune_base::task::{boxed, spawn_blocking};
+use tribune_base::task::{Task, boxed, spawn_blocking};
 use tribune_cert_store::CertificateStore;
 use tribune_config::runtime::FrontDoorConfig;
 use tribune_edge::{Challenges, Config, Edge};
@@ -28,8 +29,12 @@ use crate::health::HealthInspector;
 use crate::identity::Identity;
 use crate::observer::Observer;
 use crate::proxy::start_proxy;
+use crate::saved::SavedCatalog;
 use crate::tags::{CatalogScope, Progress};
 use crate::{backends, check, tags};
+
+/// How long a stopping load balancer waits for the disk to take its last routes.
+const LAST_WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A running load balancer that takes its routes from its settings and from service tags. It serves
 /// until it is dropped. Dropping blocks until the open requests have completed, which may take a
@@ -52,6 +57,8 @@ pub struct FrontDoor {
     acme_store: Arc<Store>,
     data_dir: Option<PathBuf>,
     certificate_work: CertificateWork,
+    /// The task that saves the routes in `data_dir`.
+    writer: JoinSet<()>,
     background_tasks: JoinSet<()>,
 }
 
@@ -68,7 +75,7 @@ pub struct Location {
     /// the name of the type, this does not describe a service instance.
     pub instance: Instance,
     pub datacenter: String,
-    /// The agent's data directory. `None` for `tribune lb` and for a development agent.
+    /// The data directory of the agent or of `tribune lb`, if there is one.
     pub data_dir: Option<PathBuf>,
     /// The datacenter that the HTTP client of `tribune lb` reads. Empty for the agent's own.
     pub client_datacenter: String,
@@ -92,6 +99,7 @@ pub struct Ready {
     edge_config: Config,
     identity: Option<Arc<Identity>>,
     data_dir: Option<PathBuf>,
+    saved: Option<SavedCatalog>,
 }
 
 /// Answers the CA's HTTP-01 challenges.
@@ -112,6 +120,13 @@ impl Ready {
         let balancer = config.balancer.clone();
         let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
+        let saved = match (earlier, &location.data_dir, settings.listeners.first()) {
+            (Some(earlier), _, _) => earlier.progress.saved.clone(),
+            (None, Some(data_dir), Some(first)) => {
+                Some(SavedCatalog::open(data_dir, first.address).await)
+            }
+            _ => None,
+        };
 
         // An empty datacenter means the agent's own. It stays empty in `CatalogScope`, so that
         // catalog requests omit the `dc` parameter. The routing tags need the real name, to replace
@@ -123,6 +138,11 @@ impl Ready {
             &datacenter_or_empty
         };
         settings.tags.datacenter.clone_from(datacenter_name);
+        if datacenter_name.is_empty()
+            && let Some(saved_name) = saved.as_ref().and_then(SavedCatalog::datacenter_name)
+        {
+            settings.tags.datacenter = saved_name;
+        }
         let scope = CatalogScope {
             settings: Arc::new(settings.clone()),
             datacenter: datacenter_or_empty,
@@ -146,6 +166,7 @@ impl Ready {
             edge_config,
             identity,
             data_dir: location.data_dir.clone(),
+            saved,
         })
     }
 }
@@ -178,13 +199,21 @@ impl FrontDoor {
         let acme_store = Store::attach(edge.certificates());
         let scope = watch::Sender::new(ready.scope);
         let identity = watch::Sender::new(ready.identity);
-        let progress = Arc::<Progress>::default();
+        let progress = Arc::new(Progress {
+            saved: ready.saved.clone(),
+            ..Progress::default()
+        });
+        let mut writer = JoinSet::new();
+        if let Some(saved) = ready.saved.clone() {
+            writer.spawn(boxed(saved.keep_writing()));
+        }
         let mut background_tasks = JoinSet::new();
         background_tasks.spawn(boxed(backends::follow_all(
             edge.clone(),
             api.clone(),
             identity.subscribe(),
             progress.updates.clone(),
+            ready.saved,
         )));
         background_tasks.spawn(boxed(tags::follow(
             edge.clone(),
@@ -204,6 +233,7 @@ impl FrontDoor {
             acme_store,
             data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
+            writer,
             background_tasks,
         };
         // Start the ACME client before accepting connections, so that even the first TLS handshake
@@ -221,6 +251,11 @@ impl FrontDoor {
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
         let old = self.scope.borrow().settings.clone();
         let new = ready.scope.settings.clone();
+        if let (Some(saved), Some(data_dir), Some(first)) =
+            (&ready.saved, &ready.data_dir, new.listeners.first())
+        {
+            saved.move_to(data_dir, first.address);
+        }
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.edge_config);
         // `scope` says which datacenter and service tags the routes are taken from. Always store
@@ -266,10 +301,50 @@ impl FrontDoor {
         std::mem::take(&mut self.replaced)
     }
 
-    /// Removes and returns the background tasks that manage certificates. They need an async
-    /// runtime to release their locks in the cluster, so call this before dropping `self` on a
-    /// thread that has no runtime.
-    pub fn take_certificate_work(&mut self) -> CertificateWork {
+    /// Returns a channel whose value is true once the routes are known.
+    pub fn has_routes(&self) -> watch::Receiver<bool> {
+        self.progress.is_complete.subscribe()
+    }
+
+    /// Saves the routes for the last time, in the background.
+    pub fn stop_saving(&self) {
+        if let Some(saved) = &self.progress.saved {
+            saved.close();
+        }
+    }
+
+    /// Gives each listener a new proxy on the same socket. The earlier proxies are left for
+    /// [`FrontDoor::take_replaced`], so their connections can finish while the ports stay open.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn renew_proxies(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
+        self.replaced
+            .extend(self.ports.drain(..).map(|port| port.proxy));
+        self.serve(sockets)
+    }
+
+    /// Makes dropping the load balancer wait at most `time_max` for open connections.
+    pub fn limit_drain_time(&self, time_max: Duration) {
+        for port in &self.ports {
+            port.proxy.limit_drain_time(time_max);
+        }
+    }
+
+    /// Returns a task that releases the load balancer's locks in the cluster, and waits for its
+    /// last write to disk. That work needs an async runtime, so call this before dropping `self` on
+    /// a thread that has none.
+    pub fn finish_background_work(&mut self) -> Task {
+        self.stop_saving();
+        let certificate_work = self.take_certificate_work();
+        let mut writer = std::mem::take(&mut self.writer);
+        boxed(async move {
+            let last_write = tokio::time::timeout(LAST_WRITE_TIME_MAX, writer.join_next());
+            let _ = tokio::join!(certificate_work.stop(), last_write);
+        })
+    }
+
+    fn take_certificate_work(&mut self) -> CertificateWork {
         std::mem::take(&mut self.certificate_work)
     }
 

@@ -19,6 +19,7 @@ use tribune_routes::table::Table;
 
 use crate::catalog::CatalogError;
 use crate::identity::Identity;
+use crate::saved::SavedCatalog;
 use crate::tags::Progress;
 
 /// The maximum length of each message in the problem report that a load balancer sends to the
@@ -64,6 +65,12 @@ impl HealthInspector {
             let unread =
                 "the catalog has not been read yet, so only the setting routes takes requests";
             found.failures.push(unread.to_owned());
+        }
+        let saved = self.progress.saved.as_ref();
+        if saved.is_some_and(SavedCatalog::is_in_use) {
+            let restored = "the routes and instances were saved before the balancer's restart, \
+                            and may be outdated";
+            found.delays.push(restored.to_owned());
         }
         let catalog_error = self.progress.problem.borrow().clone();
         if let Some(error) = &catalog_error {

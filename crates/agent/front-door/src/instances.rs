@@ -14,7 +14,7 @@ pub use tribune_edge::Source;
 use tribune_outcomes::{Cause, Failure};
 use tribune_watch::{InstanceQuery, Runner, WatchPlan};
 
-use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
+use crate::agent_api::{AgentApi, Denial, PAUSE_MAX, has_new_token};
 use crate::queries::Queries;
 use crate::update_failures::{PERMISSION_DENIED, QueryOutcome, UpdateFailures, cause_of_request};
 
@@ -127,6 +127,15 @@ pub async fn follow(
                 continue;
             }
         };
+        let may_be_denied = match &answer {
+            Ok(answer) => answer.is_filtered,
+            Err(error) => Denial::of(error).is_some(),
+        };
+        if may_be_denied && has_new_token(api, &token_changes).await {
+            token_changes.mark_unchanged();
+            runner.restart();
+            continue;
+        }
         let pause = match answer {
             Ok(answer) => match follower.apply(answer).await {
                 Some(pause) => pause,

@@ -23,7 +23,9 @@ mod mesh_instances;
 mod observer;
 mod proxy;
 mod queries;
+mod saved;
 mod tags;
+mod token_file;
 mod update_failures;
 
 pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};

@@ -4,9 +4,10 @@
 //! batches to a local copy of the catalog (the `Mirror`), and passes each changed service to the
 //! proxy.
 //!
-//! Invariant: the route table counts as complete only after the first full snapshot.
+//! Invariant: the route table counts as complete only after the first full snapshot, which may
+//! come from the copy on disk.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_base::task::boxed;
-use tribune_edge::Edge;
+use tribune_edge::{Edge, SharedRow};
 use tribune_routes::settings::Settings;
 
 use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, CatalogEvent, Reader};
+use crate::saved::{LIVE_WAIT, SavedCatalog, TagSelection};
 use crate::update_failures::UpdateFailures;
 
 /// The reader of the catalog pauses while this many updates are waiting.
@@ -49,6 +51,8 @@ pub(crate) struct Progress {
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
     /// The failures of the separate queries for the instances of single backends.
     pub updates: UpdateFailures,
+    /// The copy on disk, if the load balancer has a data directory.
+    pub saved: Option<SavedCatalog>,
 }
 
 /// Applies catalog updates to `mirror`, and passes the changed services to `edge`, which holds the
@@ -64,6 +68,11 @@ struct Follower {
     /// True while the agent denies the load balancer's ACL token access to the catalog. In this
     /// state, `edge` has dropped all service instances.
     is_hidden: bool,
+    /// When to fall back to the copy on disk. `None` once that has happened, or the agent has
+    /// answered.
+    restore_at: Option<Instant>,
+    /// True while `mirror` holds the copy from disk.
+    is_restored: bool,
 }
 
 impl CatalogScope {
@@ -72,6 +81,10 @@ impl CatalogScope {
         self.datacenter == other.datacenter
             && self.settings.routes_from_tags == other.settings.routes_from_tags
             && self.settings.tags == other.settings.tags
+    }
+
+    fn selection(&self) -> TagSelection {
+        TagSelection::new(&self.datacenter, &self.settings.tags)
     }
 }
 
@@ -89,29 +102,28 @@ pub(crate) async fn follow(
         mirror: Mirror::default(),
         routes_kept_until: HashMap::new(),
         is_hidden: false,
+        restore_at: Some(Instant::now() + LIVE_WAIT),
+        is_restored: false,
     };
     loop {
-        let CatalogScope {
-            settings,
-            datacenter,
-        } = scopes.borrow_and_update().clone();
+        let scope = scopes.borrow_and_update().clone();
         let (sender, mut received) = mpsc::channel(QUEUED_EVENTS_MAX);
         // Holds the task that watches the catalog. When the settings change, the next iteration of
         // this loop starts, which drops the set and so aborts the task.
         let mut reader_task = JoinSet::new();
-        if settings.routes_from_tags {
+        if scope.settings.routes_from_tags {
             let api = api.clone();
             let problem = follower.progress.problem.clone();
             let catalog = Reader {
                 api,
-                settings,
-                datacenter,
+                settings: scope.settings.clone(),
+                datacenter: scope.datacenter.clone(),
                 sender,
                 problem,
             };
             reader_task.spawn(boxed(catalog.run()));
         } else {
-            follower.remove_all_routes().await;
+            follower.remove_all_routes(&scope).await;
         }
 
         loop {
@@ -122,13 +134,14 @@ pub(crate) async fn follow(
                 // The pattern `1..` then disables this branch, so that the loop does not spin.
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until_or_forever(next_expiry) => {}
+                () = sleep_until_or_forever(follower.restore_at) => follower.restore(&scope).await,
                 changed = scopes.changed() => match changed {
                     Ok(()) => break,
                     Err(_) => return,
                 },
             }
             let began = Instant::now();
-            follower.apply(batch).await;
+            follower.apply(batch, &scope).await;
             if began.elapsed() >= TURN_TIME_MAX {
                 sleep(began.elapsed().min(REST_MAX)).await;
             }
@@ -145,7 +158,7 @@ async fn sleep_until_or_forever(deadline: Option<Instant>) {
 
 impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
-    async fn remove_all_routes(&mut self) {
+    async fn remove_all_routes(&mut self, scope: &CatalogScope) {
         self.progress.problem.send_replace(None);
         // Remove the routes by applying an empty snapshot of the catalog. Normally, routes outlive
         // a vanished node for a while, in case its agent is only restarting. Giving changed ACL
@@ -154,21 +167,76 @@ impl Follower {
             reset: Some(ResetCause::Permissions),
             ..Update::default()
         };
-        self.apply(vec![CatalogEvent::Update(empty_snapshot)]).await;
+        self.apply(vec![CatalogEvent::Update(empty_snapshot)], scope)
+            .await;
+    }
+
+    /// Fills the route table from the copy on disk, because the agent has not answered in time.
+    async fn restore(&mut self, scope: &CatalogScope) {
+        self.restore_at = None;
+        let saved = self.progress.saved.as_ref();
+        let Some(instances) = saved.and_then(|saved| saved.restore_tagged(&scope.selection()))
+        else {
+            return;
+        };
+        tracing::warn!(
+            instances = instances.len(),
+            "a load balancer has not read the catalog yet; it serves its saved routes until it has"
+        );
+        let mut changed = Changed::new();
+        self.mirror
+            .apply(Update::of_instances(instances), &mut changed);
+        self.is_restored = true;
+        self.publish(changed).await;
+        self.complete();
+    }
+
+    /// Declares the route table complete. The routes of a snapshot must have been published.
+    fn complete(&self) {
+        if !*self.progress.is_complete.borrow() {
+            self.edge.set_complete();
+            self.progress.is_complete.send_replace(true);
+        }
+    }
+
+    /// Returns each of the named services with its current instances.
+    fn services<'a>(
+        &self,
+        names: impl Iterator<Item = &'a String>,
+    ) -> Vec<(String, Vec<SharedRow>)> {
+        let distinct_names: BTreeSet<_> = names.collect();
+        let with_rows = |name: &String| (name.clone(), self.mirror.rows(name));
+        distinct_names.into_iter().map(with_rows).collect()
     }
 
     /// Applies a batch of catalog events, which may be empty, and updates the routes of the changed
     /// services. Also updates the services whose time in `routes_kept_until` has come.
-    async fn apply(&mut self, batch: Vec<CatalogEvent>) {
+    async fn apply(&mut self, batch: Vec<CatalogEvent>, scope: &CatalogScope) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
         // Access to the catalog is still denied only if `Refused` is the last event of the batch.
         // Data that arrives after that event shows that access has been restored.
         let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
         for event in batch {
-            if let CatalogEvent::Update(update) = event {
+            self.restore_at = None;
+            if let CatalogEvent::Update(mut update) = event {
+                // The token may have lost permissions since the copy on disk was saved. So a saved
+                // instance that is now missing must not stay in use as if its agent were away.
+                if std::mem::take(&mut self.is_restored) {
+                    update.reset = Some(ResetCause::Permissions);
+                }
                 has_snapshot |= update.reset.is_some();
                 self.mirror.apply(update, &mut changed);
+            }
+        }
+        if let Some(saved) = &self.progress.saved {
+            if is_refused || !scope.settings.routes_from_tags {
+                saved.forget_tagged();
+            } else if has_snapshot {
+                let services = self.services(self.mirror.names());
+                saved.replace_tagged(scope.selection(), &scope.settings.tags.datacenter, services);
+            } else {
+                saved.update_tagged(self.services(changed.keys()));
             }
         }
 
@@ -188,10 +256,8 @@ impl Follower {
         }
         self.publish(changed).await;
 
-        // The first full snapshot completes the route table, now that its routes are published.
-        if has_snapshot && !*self.progress.is_complete.borrow() {
-            self.edge.set_complete();
-            self.progress.is_complete.send_replace(true);
+        if has_snapshot {
+            self.complete();
         }
         // If the batch ends with the agent denying access to the catalog, hide the services. Do
         // this last, because the denial is newer than the batch's updates. The services stay hidden

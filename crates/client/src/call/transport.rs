@@ -35,6 +35,8 @@ use crate::tls::config_of_api;
 pub(crate) struct Transport {
     /// The file with the ACL token. Its token takes precedence over the one in the configuration.
     pub token_file: Option<Arc<TokenFile>>,
+    /// Replaces the token of the configuration.
+    pub fixed_token: Option<Token>,
     shared: Arc<Shared>,
     pub timeouts: Timeouts,
     /// True if calls go to the agent's own datacenter, whichever one the configuration names.
@@ -87,6 +89,7 @@ impl Transport {
                 obstacle: std::sync::Mutex::new(None),
             }),
             token_file: None,
+            fixed_token: None,
             timeouts: Timeouts::default(),
         }
     }
@@ -313,7 +316,10 @@ impl Transport {
         }
 
         let file_token = self.token_file.as_ref().and_then(|file| file.token());
-        let config_token = self.shared.config.token.as_ref();
+        let config_token = self
+            .fixed_token
+            .as_ref()
+            .or(self.shared.config.token.as_ref());
         if let Some(token) = call.token.as_ref().or(file_token.as_ref()).or(config_token) {
             request = request.header("X-Consul-Token", token.header()?);
         }

@@ -20,8 +20,16 @@ impl Draining {
         }
     }
 
+    pub fn append(&mut self, other: Draining) {
+        self.threads.extend(other.threads);
+    }
+
     pub fn forget_finished(&mut self) {
         self.threads.retain(|thread| !thread.is_finished());
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.threads.iter().all(JoinHandle::is_finished)
     }
 
     /// Waits until all requests are complete.

@@ -3,12 +3,15 @@
 //! their certificates.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::BodyDataStream;
 use hyper::Method;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::timeout;
+use tribune_agent_core::Request;
 use tribune_base::task::BoxFuture;
 use tribune_client::Error;
 use tribune_front_door::{AgentApi, Cluster, ClusterRequest, Parts};
@@ -18,13 +21,39 @@ use tribune_watch::Fetched;
 
 use crate::watch_handlers;
 
-pub struct InProcess(pub Arc<ApiHandle>);
+/// How long a front door waits for the agent to register its services. Requests are held
+/// meanwhile, or are served from the saved routes.
+const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(3);
+
+pub struct InProcess {
+    handle: Arc<ApiHandle>,
+    /// Set once the agent has tried to write its services to the catalog.
+    first_sync: OnceCell<()>,
+}
+
+impl InProcess {
+    pub fn new(handle: Arc<ApiHandle>) -> InProcess {
+        InProcess {
+            handle,
+            first_sync: OnceCell::new(),
+        }
+    }
+
+    async fn sync_services(&self) {
+        if let Some(local) = self.handle.api().local.clone()
+            && !local.registrations().await.is_empty()
+        {
+            // The agent reports a failure itself, and retries.
+            let _ = local.request(Request::SyncNow).await;
+        }
+    }
+}
 
 impl AgentApi for InProcess {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
         Box::pin(watch_handlers::fetch(
-            &self.0,
-            self.0.api().security.access.dns_token(),
+            &self.handle,
+            self.handle.api().security.access.dns_token(),
             target,
         ))
     }
@@ -35,7 +64,7 @@ impl AgentApi for InProcess {
             target,
             body: Bytes::new(),
         };
-        Box::pin(send_with_agent_token(self.0.clone(), request))
+        Box::pin(send_with_agent_token(self.handle.clone(), request))
     }
 
     fn stream(
@@ -43,7 +72,7 @@ impl AgentApi for InProcess {
         route: &'static str,
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>> {
-        let caller = self.0.api().security.access.dns_token();
+        let caller = self.handle.api().security.access.dns_token();
         let empty_query = "";
         let mut call = Call {
             caller,
@@ -53,7 +82,7 @@ impl AgentApi for InProcess {
             call.params.push(name, value);
         }
         Box::pin(async move {
-            let reply = self.0.answer(route, call).await;
+            let reply = self.handle.answer(route, call).await;
             // A reply without a stream is an error response.
             let refusal = || Error::refusal(reply.status.as_u16(), &reply.body);
             let body = reply.stream.ok_or_else(refusal)?;
@@ -64,11 +93,16 @@ impl AgentApi for InProcess {
     }
 
     fn tokens(&self) -> watch::Receiver<AgentTokens> {
-        self.0.api().security.access.tokens.subscribe()
+        self.handle.api().security.access.tokens.subscribe()
+    }
+
+    fn wait_for_own_services(&self) -> BoxFuture<'_, ()> {
+        let sync = || async { _ = timeout(REGISTRATION_TIME_MAX, self.sync_services()).await };
+        Box::pin(async move { *self.first_sync.get_or_init(sync).await })
     }
 
     fn cluster(&self) -> Cluster {
-        let handle = self.0.clone();
+        let handle = self.handle.clone();
         let outcomes = handle.api().monitoring.outcomes.clone();
         Cluster::new(move |request| send_with_agent_token(handle.clone(), request))
             .with_report_keys_if(move || outcomes.are_reports_refused())

@@ -10,16 +10,17 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tribune_balancer::LoadBalancer;
 use tribune_base::Failure;
 use tribune_base::task::{Task, boxed};
 use tribune_config::runtime::BalancerConfig;
-use tribune_front_door::{AgentApi, FrontDoor, Location};
+use tribune_front_door::{AgentApi, Location};
 use tribune_http_api::api::balancers::Observer;
 
 use super::draining::Draining;
-use super::front_door::PreparedFrontDoor;
+use super::front_door::{PreparedFrontDoor, RunningFrontDoor};
 use super::observers::FrontDoorObserver;
 use super::plain::{self, Plain};
 use super::reporting::Monitor;
@@ -31,7 +32,7 @@ use super::reporting::Monitor;
 /// settings. It has no route table, which makes each request cheaper. See ADR 39.
 pub(super) enum Balancer {
     Plain(Box<Plain>),
-    FrontDoor(Box<FrontDoor>),
+    FrontDoor(Box<RunningFrontDoor>),
 }
 
 impl Balancer {
@@ -72,7 +73,9 @@ impl Balancer {
     pub fn observer(&self) -> Box<dyn Observer> {
         match self {
             Balancer::Plain(plain) => Box::new(plain.observer()),
-            Balancer::FrontDoor(front_door) => Box::new(FrontDoorObserver(front_door.observer())),
+            Balancer::FrontDoor(front_door) => {
+                Box::new(FrontDoorObserver(front_door.door.observer()))
+            }
         }
     }
 
@@ -80,7 +83,14 @@ impl Balancer {
     pub fn monitor(&self) -> Monitor {
         match self {
             Balancer::Plain(plain) => plain.monitor(),
-            Balancer::FrontDoor(front_door) => Monitor::FrontDoor(front_door.observer()),
+            Balancer::FrontDoor(front_door) => Monitor::FrontDoor(front_door.door.observer()),
+        }
+    }
+
+    pub fn as_front_door(&mut self) -> Option<&mut RunningFrontDoor> {
+        match self {
+            Balancer::Plain(_) => None,
+            Balancer::FrontDoor(front_door) => Some(front_door),
         }
     }
 
@@ -94,13 +104,10 @@ impl Balancer {
                 release_locks: boxed(std::future::ready(())),
                 listeners: plain,
             },
-            Balancer::FrontDoor(mut front_door) => {
-                let certificate_work = front_door.take_certificate_work();
-                Stopping {
-                    release_locks: boxed(certificate_work.stop()),
-                    listeners: front_door,
-                }
-            }
+            Balancer::FrontDoor(mut front_door) => Stopping {
+                release_locks: front_door.door.finish_background_work(),
+                listeners: Box::new(front_door.door),
+            },
         }
     }
 }
@@ -128,7 +135,7 @@ impl PreparedSettings {
             }
             BalancerConfig::FrontDoor(config) => {
                 let earlier = match earlier {
-                    Some(Balancer::FrontDoor(front_door)) => Some(front_door.as_ref()),
+                    Some(Balancer::FrontDoor(front_door)) => Some(&front_door.door),
                     Some(Balancer::Plain(_)) | None => None,
                 };
                 // The future is boxed, so that the futures of all callers stay small.
@@ -166,6 +173,7 @@ pub(super) struct Description<'a> {
     /// True if the load balancer looks requests up in a route table. The HTTP API lists these
     /// balancers after those without a route table.
     pub has_route_table: bool,
+    pub shutdown_delay: Duration,
 }
 
 impl Description<'_> {
@@ -176,12 +184,17 @@ impl Description<'_> {
                 listener_names: vec![&settings.service],
                 written_address: Some(&settings.listen),
                 has_route_table: false,
+                shutdown_delay: Duration::ZERO,
             },
             BalancerConfig::FrontDoor(front_door) => {
                 let listeners = front_door.settings.listeners.iter();
+                let operation = &front_door.settings.operation;
+                let names = listeners.map(|listener| listener.name.as_str());
+                let health_name = operation.health_listen.map(|_| "the health endpoint");
                 Description {
                     service: None,
-                    listener_names: listeners.map(|listener| listener.name.as_str()).collect(),
+                    listener_names: names.chain(health_name).collect(),
+                    shutdown_delay: operation.shutdown_delay,
                     written_address: None,
                     has_route_table: true,
                 }

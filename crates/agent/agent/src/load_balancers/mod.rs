@@ -9,7 +9,9 @@
 
 mod draining;
 mod front_door;
+mod health_port;
 mod in_process;
+mod inherited;
 mod lifecycle;
 mod observers;
 pub(crate) mod plain;
@@ -20,11 +22,13 @@ mod route_trackers;
 mod socket_reuse;
 pub mod status;
 
-use std::net::{SocketAddr, TcpListener};
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use tribune_balancer::Instance;
 use tribune_balancer::route::BY_HOST;
 use tribune_base::Failure;
@@ -37,13 +41,21 @@ use tribune_front_door::{AgentApi, CertificateFile};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
 use tribune_ordering::Order as _;
+use tribune_os::net::handover;
 
 use self::draining::Draining;
 use self::in_process::InProcess;
+use self::inherited::InheritedSockets;
 use self::lifecycle::{Balancer, Description, PreparedSettings, is_same_kind};
 pub use self::ports::listen;
 use self::reporting::{Monitored, Reporting};
 use self::socket_reuse::ListenerPosition;
+
+/// How often a stopping process looks for a successor that waits for its ports.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
+/// How long a front door that has no successor waits for the connections that it has accepted
+/// during its drain. Nothing serves its ports meanwhile, so this is short.
+const LAST_DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The running load balancers.
 pub struct LoadBalancers {
@@ -57,6 +69,16 @@ pub struct LoadBalancers {
     reporting: Option<Reporting>,
     /// The agent's data directory, if it has one.
     data_dir: Option<PathBuf>,
+    inherited: InheritedSockets,
+    /// The status port of `tribune lb`, which is handed over together with the other ports.
+    status_socket: Option<TcpListener>,
+}
+
+/// What happens to the ports of a process that stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum PortsOutcome {
+    HandedOver,
+    NoSuccessor,
 }
 
 /// The program that runs the balancers.
@@ -108,6 +130,8 @@ impl LoadBalancers {
             draining: Draining::default(),
             reporting: None,
             data_dir: None,
+            inherited: InheritedSockets::default(),
+            status_socket: None,
         }
     }
 
@@ -115,7 +139,7 @@ impl LoadBalancers {
         let observers = handle.api().monitoring.load_balancers.clone();
         LoadBalancers {
             data_dir: handle.api().config.persistent_dir().map(Path::to_owned),
-            ..LoadBalancers::new(Arc::new(InProcess(handle)), observers)
+            ..LoadBalancers::new(Arc::new(InProcess::new(handle)), observers)
         }
     }
 
@@ -240,17 +264,47 @@ impl LoadBalancers {
                 None => address.to_string(),
             };
             let failed = |error| format!("cannot listen on {address_text}: {error}").into();
-            return listen(&address, time_max).await.map_err(failed);
+            let bind = listen(&address, time_max);
+            return self.inherited.find_or(address, bind).await.map_err(failed);
         };
-        let socket = ports::listen_in_agent(address, agent, time_max)
-            .await
-            .map_err(|error| {
-                let own_addresses = self.addresses().into_iter().map(|(_, address)| address);
-                ports::cannot_listen(address, &error, own_addresses)
-            })?;
+        // An agent waits for no handover, because its predecessor must exit before it can start.
+        let socket = match self.inherited.find(address)? {
+            Some(socket) => Ok(socket),
+            None => ports::listen_in_agent(address, agent, time_max).await,
+        };
+        let socket = socket.map_err(|error| {
+            let own_addresses = self.addresses().into_iter().map(|(_, address)| address);
+            ports::cannot_listen(address, &error, own_addresses)
+        })?;
         let service = description.service;
         tracing::info!(service, %address, "a load balancer is accepting requests");
         Ok(socket)
+    }
+
+    /// Opens the status port of `tribune lb`. If it is in use, this waits up to `time_max` for it.
+    ///
+    /// # Errors
+    /// If `name` has no address, or the port cannot be opened.
+    pub async fn open_status_port(
+        &mut self,
+        name: &str,
+        time_max: Duration,
+    ) -> io::Result<TcpListener> {
+        let mut inherited = None;
+        for address in name.to_socket_addrs()? {
+            inherited = inherited.or(self.inherited.find(address)?);
+        }
+        let socket = match inherited {
+            Some(socket) => socket,
+            None => listen(&name, time_max).await?,
+        };
+        self.status_socket = Some(socket.try_clone()?);
+        Ok(socket)
+    }
+
+    /// Closes the inherited ports that are not needed. Call this once all ports are open.
+    pub fn close_unused_ports(&self) {
+        self.inherited.close_unclaimed();
     }
 
     /// Starts or updates the prepared balancers, and stops those that are no longer configured.
@@ -347,8 +401,71 @@ impl LoadBalancers {
         addresses
     }
 
+    /// Makes the health endpoints fail. The balancers keep serving.
+    pub fn announce_stop(&mut self) {
+        for running in &mut self.running {
+            if let Some(front_door) = running.balancer.as_front_door() {
+                front_door.announce_stop();
+            }
+        }
+    }
+
+    /// Prepares for [`LoadBalancers::stop`], so that the ports are unattended as briefly as
+    /// possible. All balancers serve as usual for the longest `shutdown_delay`. The front doors
+    /// then keep accepting while their open connections finish.
+    ///
+    /// This returns early if a new process takes over the ports.
+    pub async fn wind_down(&mut self) -> PortsOutcome {
+        self.announce_stop();
+        let setups = self.running.iter().map(|running| &running.setup);
+        let delay = setups.map(|setup| setup.description().shutdown_delay).max();
+        let delay_end = Instant::now() + delay.unwrap_or_default();
+        let outcome = self.offer_ports_until(|| Instant::now() >= delay_end).await;
+        if outcome == PortsOutcome::HandedOver {
+            return outcome;
+        }
+
+        let mut old_connections = Draining::default();
+        for mut running in std::mem::take(&mut self.running) {
+            if let Some(front_door) = running.balancer.as_front_door() {
+                front_door.drain_open_connections(&running.setup.sockets, &mut old_connections);
+                self.running.push(running);
+            } else {
+                self.draining.add(running.balancer.stop().listeners);
+            }
+        }
+        let outcome = self
+            .offer_ports_until(|| old_connections.is_finished())
+            .await;
+        self.draining.append(old_connections);
+        if outcome == PortsOutcome::NoSuccessor {
+            for running in &mut self.running {
+                if let Some(front_door) = running.balancer.as_front_door() {
+                    front_door.door.limit_drain_time(LAST_DRAIN_TIME_MAX);
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Offers the ports to a successor at least once, and then until `is_over` returns true.
+    async fn offer_ports_until(&self, is_over: impl Fn() -> bool) -> PortsOutcome {
+        let setups = self.running.iter().map(|running| &running.setup);
+        let balancer_sockets = setups.flat_map(|setup| &setup.sockets);
+        let sockets: Vec<_> = balancer_sockets.chain(&self.status_socket).collect();
+        while !handover::offer(&sockets).await {
+            if is_over() {
+                return PortsOutcome::NoSuccessor;
+            }
+            sleep(HANDOVER_PAUSE).await;
+        }
+        tracing::info!("a new process has taken over the ports; finishing the open connections");
+        PortsOutcome::HandedOver
+    }
+
     /// Stops all balancers, and waits until their requests are complete.
     pub async fn stop(mut self) {
+        self.status_socket = None;
         if let Some(reporting) = self.reporting.take() {
             reporting.stop().await;
         }

@@ -125,6 +125,7 @@ pub const TOPICS: &[Topic] = &[
         title: "Front door listeners",
         subjects: "load_balancer.listen_https load_balancer.redirect_to_https \
             load_balancer.public_https_port load_balancer.listeners \
+            load_balancer.health_listen load_balancer.shutdown_delay \
             load_balancer.proxy_protocol_from load_balancer.mesh_service \
             load_balancer.show_error_details",
     },

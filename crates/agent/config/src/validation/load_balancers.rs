@@ -90,6 +90,7 @@ impl BalancerConfig {
                 .listeners
                 .iter()
                 .map(|listener| listener.address)
+                .chain(front_door.settings.operation.health_listen)
                 .collect(),
         }
     }

@@ -76,6 +76,24 @@ impl Row {
 }
 
 impl Update {
+    /// Returns a snapshot that consists of `instances` and their nodes.
+    pub fn of_instances(instances: Vec<SharedRow>) -> Update {
+        let mut snapshot = Update {
+            reset: Some(ResetCause::Other),
+            ..Update::default()
+        };
+        for instance in instances {
+            let id = RowId {
+                node: instance.row().node.node.to_lowercase(),
+                id: instance.row().service.id.clone(),
+            };
+            let exists = true;
+            snapshot.nodes.push((id.node.clone(), exists));
+            snapshot.rows.push((id, Some(Row(instance))));
+        }
+        snapshot
+    }
+
     pub fn is_empty(&self) -> bool {
         self.reset.is_none() && self.rows.is_empty() && self.nodes.is_empty()
     }

@@ -17,7 +17,7 @@ use tribune_routes::settings::Settings;
 
 use self::feed::CatalogFeed;
 use self::mirror::Update;
-use crate::agent_api::{AgentApi, Denial};
+use crate::agent_api::{AgentApi, Denial, has_new_token};
 use crate::update_failures::{PERMISSION_DENIED, cause_of_request};
 
 /// The pause after a failure, before the whole catalog is read again.
@@ -57,6 +57,7 @@ pub(crate) enum CatalogError {
 impl Reader {
     /// Watches the catalog, and sends its changes to `self.sender`. Never returns.
     pub async fn run(self) {
+        self.api.wait_for_own_services().await;
         let mut feed = CatalogFeed::default();
         let mut token_changes = self.api.tokens();
         loop {
@@ -72,6 +73,7 @@ impl Reader {
     /// the agent lacks that endpoint, as Consul's does, reads the whole catalog once and waits for
     /// it to change instead.
     async fn read(&self, feed: &mut CatalogFeed) {
+        let token_changes = self.api.tokens();
         let mut error = feed.follow(self).await;
         let has_feed = error.status() != Some(404);
         // After a failed request, `CatalogFeed` pauses by itself before it reconnects. For any
@@ -90,6 +92,9 @@ impl Reader {
             error = failure;
         }
         if error.denial().is_some() {
+            if has_new_token(&*self.api, &token_changes).await {
+                return;
+            }
             let _ = self.sender.send(CatalogEvent::Refused).await;
         }
         self.report(Some(error));

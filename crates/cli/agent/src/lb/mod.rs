@@ -12,6 +12,8 @@ mod settings;
 mod traffic;
 pub mod why_url;
 
+use std::io::Write as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +22,20 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_agent::load_balancers::{
-    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Location, Owner, certificate_files,
-    listen, status,
+    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Location, Owner, PortsOutcome,
+    certificate_files, status,
 };
 use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
 use tribune_balancer::selection::Prefer;
 use tribune_base::rlimit;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, spawn_thread};
 use tribune_certificates::expiry;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::{BackgroundErrors, install_log};
 use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
+use tribune_client::api::visible;
 use tribune_client::{Client, raw};
 use tribune_config::runtime::BalancerConfig;
 use tribune_front_door::{AgentApi, FileReporter, RemoteAgent};
@@ -64,6 +67,9 @@ which one a request takes.
     $ {program} lb -config-file=front-door.hcl
 
 Send SIGHUP to reload the certificates and the configuration files.
+
+To restart without refusing a connection, start the new process, and send
+SIGTERM to the old one within five seconds. The old one hands over its ports.
 ",
     flags: settings::FLAGS,
     word_rule: WordRule::TOLERATED,
@@ -90,9 +96,15 @@ struct Balancing {
     /// that refuse reports of outcomes.
     reporters: Vec<FileReporter>,
     reports: Option<Reports>,
+    /// The task that serves the status port.
+    status_server: JoinSet<()>,
+    /// The task that notices a new token in the token file.
+    _token_watch: JoinSet<()>,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    // Claim systemd's sockets before this process opens any of its own.
+    tribune_os::net::activation::listeners();
     let configs = settings::read(flags)?;
     let is_json = false;
     let (log, telemetry) = install_log(flags.text_or("log-level", "info"), is_json)?;
@@ -109,17 +121,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         // Traefik and nginx send it.
         let _log_rotation_signals = signal(SignalKind::user_defined1()).map_err(signal_failure)?;
         let observers = status::Observers::default();
-        let mut balancing = Balancing::start(client, configs, observers.clone()).await?;
-        print_addresses(console, &balancing.running);
+        let data_dir = flags.given("data-dir").map(PathBuf::from);
+        let mut balancing = Balancing::start(client, configs, data_dir, observers.clone()).await?;
 
-        let mut tasks = JoinSet::new();
         let serving = async {
+            print_addresses(&balancing.running)?;
             if let Some(address) = flags.text("status-listen") {
-                let listener = listen_for_status(address).await?;
-                tasks.spawn(boxed(async move {
+                let listener = listen_for_status(&mut balancing.running, address).await?;
+                balancing.status_server.spawn(boxed(async move {
                     status::serve(listener, observers, &telemetry).await
                 }));
             }
+            balancing.running.close_unused_ports();
 
             reload_until_stopped(flags, &mut balancing).await
         };
@@ -134,7 +147,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
         // A second signal ends the process without waiting for open requests.
         tokio::select! {
-            () = balancing.stop() => Ok(()),
+            () = balancing.stop_gracefully() => Ok(()),
             () = stop_signals.next() => {
                 log.flush();
                 std::process::exit(1);
@@ -164,18 +177,26 @@ async fn reload_until_stopped(flags: &Parsed, balancing: &mut Balancing) -> Resu
             Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
             Err(failure) => Err(failure),
         };
+        balancing.running.close_unused_ports();
         report_reload(&errors, reloaded_part(flags), outcome);
     }
 }
 
-fn print_addresses(console: &mut Console, balancers: &LoadBalancers) {
+/// Prints on a thread of its own, because the write blocks if nobody reads standard output.
+fn print_addresses(balancers: &LoadBalancers) -> Result<(), Failure> {
+    let mut text = String::new();
     for (name, address) in balancers.addresses() {
         let name = if name.is_empty() {
             "the load balancer"
         } else {
             &name
         };
-        console.line(&format!("{name} is at {address}"));
+        text += &format!("{} is at {address}\n", visible::line(name));
+    }
+    let print = move || _ = std::io::stdout().write_all(text.as_bytes());
+    match spawn_thread("addresses", print) {
+        Ok(_detached) => Ok(()),
+        Err(error) => Err(Failure::text(format!("cannot start a thread: {error}"))),
     }
 }
 
@@ -183,9 +204,15 @@ fn signal_failure(error: std::io::Error) -> Failure {
     Failure::text(error.to_string())
 }
 
-async fn listen_for_status(address: &str) -> Result<TcpListener, Failure> {
+async fn listen_for_status(
+    balancers: &mut LoadBalancers,
+    address: &str,
+) -> Result<TcpListener, Failure> {
     let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
-    let listener = listen(&address, PORT_WAIT_AT_START).await.map_err(failed)?;
+    let listener = balancers
+        .open_status_port(address, PORT_WAIT_AT_START)
+        .await
+        .map_err(failed)?;
     listener.set_nonblocking(true).map_err(failed)?;
     TcpListener::from_std(listener).map_err(failed)
 }
@@ -218,13 +245,20 @@ impl Balancing {
     async fn start(
         client: Client,
         configs: Vec<BalancerConfig>,
+        data_dir: Option<PathBuf>,
         observers: status::Observers,
     ) -> Result<Balancing, Failure> {
         let agent = Arc::new(RemoteAgent::new(
             client.clone(),
             observers.outcomes().clone(),
         ));
+        let mut token_watch = JoinSet::new();
+        let watched_agent = agent.clone();
+        token_watch.spawn(boxed(
+            async move { watched_agent.follow_token_file().await },
+        ));
         let location = Location {
+            data_dir,
             client_datacenter: raw::config(&client).datacenter.clone().unwrap_or_default(),
             ..Location::default()
         };
@@ -237,6 +271,8 @@ impl Balancing {
             expiry_warnings: JoinSet::new(),
             reporters: Vec::new(),
             reports: None,
+            status_server: JoinSet::new(),
+            _token_watch: token_watch,
         };
         balancing.location = balancing.read_location().await;
         balancing.apply(configs, PORT_WAIT_AT_START).await?;
@@ -284,6 +320,14 @@ impl Balancing {
         let cluster = self.agent.cluster();
         let owner = format!("the balancer at {}", config.balancer().listen);
         Some(FileReporter::start(cluster, owner, move || files.clone()))
+    }
+
+    /// Serves until a new process has the ports or the open connections have ended, and then stops.
+    async fn stop_gracefully(mut self) {
+        if self.running.wind_down().await == PortsOutcome::HandedOver {
+            self.status_server.shutdown().await;
+        }
+        self.stop().await;
     }
 
     async fn stop(self) {

@@ -86,6 +86,11 @@ pub const FLAGS: &[Flag] = &[
          client for the body; 5s by default.",
     ),
     Flag::text(
+        "data-dir",
+        "A directory in which to save routes and certificates, so that the load balancer can \
+         restart while its agent or the servers are down. By default, nothing is saved.",
+    ),
+    Flag::text(
         "dead-peer-timeout",
         "Close a connection if the other machine acknowledges nothing for this long; 60s by \
          default.",
@@ -121,6 +126,10 @@ pub const FLAGS: &[Flag] = &[
         "hash-on",
         "What -policy=hash uses to choose an instance: client for the client's address, \
          header:NAME or cookie:NAME.",
+    ),
+    Flag::text(
+        "health-listen",
+        "The address at which /ping tells a cloud balancer whether to send requests.",
     ),
     Flag::text(
         "idle-timeout",
@@ -245,6 +254,11 @@ pub const FLAGS: &[Flag] = &[
         "The service to forward requests to. With *, the request's host name selects the service.",
     ),
     Flag::text(
+        "shutdown-delay",
+        "How long to keep serving after the signal to stop, while /ping already fails; no delay by \
+         default.",
+    ),
+    Flag::text(
         "slow-start",
         "How long a new instance takes to ramp up to its full share of requests. By default, it \
          gets its full share at once.",
@@ -335,7 +349,10 @@ pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool 
 fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerError> {
     if let Some(keys) = block.as_object_mut() {
         for flag in FLAGS {
-            let is_for_command = matches!(flag.name, "config-file" | "log-level" | "status-listen");
+            let is_for_command = matches!(
+                flag.name,
+                "config-file" | "data-dir" | "log-level" | "status-listen"
+            );
             if !is_for_command && let Some(value) = value_of(flag, flags) {
                 set(keys, flag.name, value);
             }

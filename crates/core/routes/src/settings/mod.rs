@@ -15,6 +15,7 @@ pub(crate) mod likely_mistakes;
 mod listeners;
 mod named_options;
 mod observation;
+mod operation;
 mod response_steps;
 mod routes;
 mod steps;
@@ -37,6 +38,7 @@ pub use self::certificates::{
 pub use self::listeners::Listener;
 pub use self::named_options::TlsOptions;
 pub use self::observation::{AccessLogSettings, LogFormat, TracingSettings};
+pub use self::operation::OperationSettings;
 use crate::model::{
     AddressSource, CallOptions, Redirect, RedirectStatus, RedirectTarget, Route, Step,
 };
@@ -54,6 +56,7 @@ pub const KEYS: &[&str] = &[
     "client_ca_file",
     "client_certificates",
     "fabio_prefix",
+    "health_listen",
     "listen_https",
     "listeners",
     "mesh_service",
@@ -64,6 +67,7 @@ pub const KEYS: &[&str] = &[
     "request_id",
     "routes_from_tags",
     "show_error_details",
+    "shutdown_delay",
     "tls_options",
     "tracing",
     "traefik_client_address",
@@ -123,6 +127,7 @@ pub struct Settings {
     pub shows_error_details: bool,
     /// The service name that the balancer uses as its identity when it calls into the mesh.
     pub mesh_service: Option<String>,
+    pub operation: OperationSettings,
 }
 
 /// The settings for routes that services declare in their Fabio or Traefik tags: how those tags are
@@ -263,6 +268,7 @@ impl Settings {
         let middlewares = steps::read_named(block, https_port)?;
         let listener_middlewares = listeners::read_middlewares(block, &listeners, &middlewares)?;
         let mut settings = Settings {
+            operation: OperationSettings::read(block, &listeners)?,
             listeners,
             routes: Vec::new(),
             listener_middlewares,

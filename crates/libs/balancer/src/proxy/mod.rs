@@ -36,7 +36,7 @@ mod watched_reads;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -96,6 +96,8 @@ struct Shared {
     stop: CancellationToken,
     /// Cancelling this token starts the `drain_timeout` for the remaining connections.
     start_drain_timeout: CancellationToken,
+    /// If set, the remaining connections get at most this long, even if `drain_timeout` is longer.
+    drain_time_max: OnceLock<Duration>,
 }
 
 impl Proxy {
@@ -114,6 +116,7 @@ impl Proxy {
             limiter,
             stop,
             start_drain_timeout: CancellationToken::new(),
+            drain_time_max: OnceLock::new(),
         });
         let threads = (0..threads.max(1))
             .map(|number| spawn_thread(number, listener, &shared))
@@ -141,6 +144,12 @@ impl Proxy {
         self.shared.stop.cancel();
     }
 
+    /// Makes dropping the proxy wait at most `time_max` for open connections, even if
+    /// `drain_timeout` is longer. Only the first call has an effect.
+    pub fn limit_drain_time(&self, time_max: Duration) {
+        let _ = self.shared.drain_time_max.set(time_max);
+    }
+
     /// Returns true once the listening port and the last connection are closed.
     pub fn has_ended(&self) -> bool {
         self.threads.iter().all(JoinHandle::is_finished)
@@ -163,6 +172,13 @@ impl Shared {
     /// Returns the rules that are currently in effect.
     fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
+    }
+
+    /// Returns how long the remaining connections may take once the proxy has been dropped.
+    fn drain_time(&self) -> Duration {
+        let configured = self.rules().settings.drain_timeout.to_std();
+        let limit = self.drain_time_max.get();
+        limit.map_or(configured, |limit| configured.min(*limit))
     }
 }
 
@@ -273,7 +289,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 
     let drain_timeout = async {
         shared.start_drain_timeout.cancelled().await;
-        tokio::time::sleep(shared.rules().settings.drain_timeout.to_std()).await;
+        tokio::time::sleep(shared.drain_time()).await;
     };
     let drained = async {
         // The kernel has already accepted the connections in the backlog, and they may have sent a

@@ -3,6 +3,10 @@
 //! `tribune-balancer` re-exports `rounds` and `short_write`, so their public items must not change.
 
 #[cfg(feature = "agent")]
+pub mod activation;
+#[cfg(feature = "agent")]
+pub mod handover;
+#[cfg(feature = "agent")]
 pub mod interfaces;
 #[cfg(feature = "agent")]
 pub mod knock;

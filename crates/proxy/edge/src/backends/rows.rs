@@ -94,6 +94,10 @@ impl SharedRow {
     pub fn row(&self) -> &CheckServiceNode {
         &self.0.row
     }
+
+    pub fn tags(&self) -> &[String] {
+        &self.0.tags
+    }
 }
 
 impl Rows {

@@ -2,6 +2,7 @@
 
 mod load_balancer;
 mod outcomes;
+mod restart;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};

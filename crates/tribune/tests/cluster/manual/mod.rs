@@ -60,6 +60,7 @@ pages! {
     front_door_certificates "front-door/certificates": "needs curl, openssl and python3"
     front_door_from_fabio_traefik "front-door/from-fabio-traefik"
     front_door_logs "front-door/logs": "needs curl and python3"
+    front_door_operating "front-door/operating": "needs curl and python3"
     front_door_public_https "front-door/public-https"
     front_door_routes "front-door/routes": "needs curl and python3"
     getting_started "getting-started": "needs curl and dig"

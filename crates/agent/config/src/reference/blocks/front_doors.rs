@@ -27,6 +27,14 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.show_error_details" "boolean" "`false`"
         : "Makes the load balancer's own 5xx responses say what has failed. Such a message names \
            services, so leave this off if the public can reach the load balancer.";
+    "load_balancer.health_listen" "string" "none"
+        : "An address, such as `\":8082\"`, at which `/ping` answers 200 while the load balancer \
+           can take requests. It answers 503 until the routes are known, and from the signal to \
+           stop on.";
+    "load_balancer.shutdown_delay" "duration" "none"
+        : "How long the load balancer keeps serving after the signal to stop, at most `\"10m\"`. \
+           Set it to the time that a cloud balancer in front needs to notice that `/ping` fails. \
+           `drain_timeout` starts afterwards.";
     "load_balancer.proxy_protocol_from" "list of networks" "none"
         : "The peers whose connections must begin with a PROXY protocol header. Set it behind a \
            TCP load balancer, so that the address of the real client is known.";

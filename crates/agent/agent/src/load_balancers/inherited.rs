@@ -1,0 +1,89 @@
+//! Listening sockets that were open before this process started. Their clients are never refused
+//! during a restart. They come from systemd, or from the process that this one replaces.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tribune_os::net::activation;
+use tribune_os::net::handover::{Successor, is_same_port};
+
+#[derive(Default)]
+pub(super) struct InheritedSockets(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The sockets of the previous process, until the start or the reload is complete.
+    handed_over: Vec<TcpListener>,
+    /// The addresses of the inherited sockets that have been asked for.
+    claimed: BTreeSet<SocketAddr>,
+}
+
+impl InheritedSockets {
+    /// Returns a duplicate of the inherited socket for `address`, if there is one.
+    pub fn find(&self, address: SocketAddr) -> io::Result<Option<TcpListener>> {
+        let mut state = self.state();
+        let sockets = activation::listeners().iter().chain(&state.handed_over);
+        let best = sockets
+            .filter_map(|socket| Some((socket.local_addr().ok()?, socket)))
+            .filter(|(bound, _)| is_same_port(*bound, address))
+            .min_by_key(|(bound, _)| *bound != address);
+        let Some((bound, socket)) = best else {
+            return Ok(None);
+        };
+        let socket = socket.try_clone()?;
+        state.claimed.insert(bound);
+        Ok(Some(socket))
+    }
+
+    /// Returns the inherited socket for `address`, or else the result of `bind`. While `bind` waits
+    /// for a port that is in use, the process that has the port may stop and hand it over.
+    pub async fn find_or(
+        &self,
+        address: SocketAddr,
+        bind: impl Future<Output = io::Result<TcpListener>>,
+    ) -> io::Result<TcpListener> {
+        if let Some(socket) = self.find(address)? {
+            return Ok(socket);
+        }
+        tokio::select! {
+            biased;
+            result = bind => result,
+            Ok(Some(socket)) = self.receive(address) => Ok(socket),
+        }
+    }
+
+    async fn receive(&self, address: SocketAddr) -> io::Result<Option<TcpListener>> {
+        let receiving = async { Successor::announce(address)?.receive().await };
+        let sockets = receiving.await.inspect_err(|error| {
+            tracing::warn!(%address, %error, "cannot take over the port from another process");
+        })?;
+        tracing::info!(%address, "took over the ports of a load balancer that is stopping");
+        self.state().handed_over.extend(sockets);
+        self.find(address)
+    }
+
+    /// Closes the ports of the previous process that nothing has asked for. Those of systemd cannot
+    /// be closed, so they cause a warning.
+    pub fn close_unclaimed(&self) {
+        let mut state = self.state();
+        state.handed_over.clear();
+        for address in activation::listeners()
+            .iter()
+            .flat_map(TcpListener::local_addr)
+        {
+            if !state.claimed.contains(&address) {
+                tracing::warn!(
+                    %address,
+                    "no load balancer listens at this address of the socket unit, so its clients \
+                     get no answer: correct ListenStream or the load_balancer block"
+                );
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
