@@ -153,9 +153,10 @@ fn the_keys_of_the_ca_are_described() {
 #[test]
 fn the_keys_of_every_inner_block_are_listed() {
     for inner in inner_keys() {
-        // A middleware has the keys of a route.
-        let is_unlisted =
-            UNLISTED_BLOCKS.contains(&inner.key) || inner.key == "load_balancer.middlewares";
+        // The operator names the entries of these maps, so their descriptions say what one accepts.
+        let named_entries = ["middlewares", "tls_options", "transports"];
+        let own_key = inner.key.strip_prefix("load_balancer.").unwrap_or_default();
+        let is_unlisted = UNLISTED_BLOCKS.contains(&inner.key) || named_entries.contains(&own_key);
         if inner.type_name.contains("block") && !is_unlisted {
             assert!(!described_keys(inner.key).is_empty(), "{}", inner.key);
         }
