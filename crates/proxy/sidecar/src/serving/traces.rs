@@ -16,7 +16,8 @@ use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
 use tribune_balancer::proxy::router::{
-    ClientAddress, Decision, Dispatch, Exchange, Handler, MaybePending, ProxyMode,
+    BodyEncoder, ClientAddress, Decision, Dispatch, Exchange, Handler, MaybePending, ProxyMode,
+    Substitute,
 };
 use tribune_client::outside::variable;
 use tribune_mesh_model::plan::Role;
@@ -185,6 +186,23 @@ impl Exchange for TracedExchange {
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.inner.answer(status, headers, problem);
         self.record.answer(status, headers, problem);
+    }
+
+    fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>> {
+        self.inner.substitute(status)
+    }
+
+    fn note_substituted(&self) {
+        self.inner.note_substituted();
+    }
+
+    fn encoder(
+        &self,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+        body_bytes: Option<u64>,
+    ) -> Option<Box<dyn BodyEncoder>> {
+        self.inner.encoder(status, headers, body_bytes)
     }
 
     fn fail(&self, failure: Failure) {
