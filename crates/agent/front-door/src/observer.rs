@@ -205,21 +205,20 @@ impl Observer {
     /// trusted proxy has sent them, and the client is then the one that this proxy names.
     fn as_routes_see_it(&self, question: &Question) -> Question {
         let mut question = question.clone();
-        let Some(proxy) = question.client.filter(|client| self.edge.trusts(*client)) else {
+        let peer = question.client;
+        if let Some(proxy) = peer.filter(|peer| self.edge.trusts(*peer)) {
+            let headers = question.headers.iter();
+            let forwarded_for = headers.filter(|(name, _)| name == FORWARDED_FOR);
+            let hops = forwarded_for.map(|(_, value)| value.as_str());
+            question.client = Some(self.edge.client_of(proxy, hops));
+        } else {
             question
                 .headers
                 .retain(|(name, _)| !ONLY_FROM_PROXIES.contains(&name.as_str()));
-            return question;
-        };
-        let headers = question.headers.iter();
-        let forwarded_for = headers.filter(|(name, _)| name == FORWARDED_FOR);
-        let client = self
-            .edge
-            .client_of(proxy, forwarded_for.map(|(_, value)| value.as_str()));
-        question.client = Some(client);
+        }
         // The balancer appends its peer to the list, and some routes check every address in it.
-        let peer = (FORWARDED_FOR.to_owned(), proxy.to_string());
-        question.headers.push(peer);
+        let last_hop = peer.map(|peer| (FORWARDED_FOR.to_owned(), peer.to_string()));
+        question.headers.extend(last_hop);
         question
     }
 
@@ -522,6 +521,22 @@ mod tests {
         );
         observer.inspector.progress.is_complete.send_replace(true);
         assert_eq!(obstacles(), ["", ""]);
+    }
+
+    #[tokio::test]
+    async fn a_client_cannot_name_another_peer_in_a_header() {
+        let routes = json!([{ "allow_peers": ["10.0.0.1"], "respond": { "status": 204 } }]);
+        let observer = observer(&json!({ "listen": ":80", "routes": routes }));
+        let question = Question {
+            url: "http://a/".to_owned(),
+            client: Some([10, 0, 0, 2].into()),
+            headers: vec![(FORWARDED_FOR.to_owned(), "10.0.0.1".to_owned())],
+            ..Question::default()
+        };
+        assert_eq!(
+            observer.explain(&question).unwrap().explanation.status,
+            Some(403)
+        );
     }
 
     #[tokio::test]

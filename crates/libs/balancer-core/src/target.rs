@@ -155,7 +155,7 @@ impl Instance {
     }
 
     /// Returns the instance's id without the name of its node.
-    pub(crate) fn service_id(&self) -> &str {
+    pub fn service_id(&self) -> &str {
         let id = self
             .id
             .strip_prefix(&*self.node)

@@ -18,7 +18,7 @@ use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
 use crate::chain::Chain;
-use crate::middlewares::error_pages::OriginalRequest;
+use crate::middlewares::error_pages::{OriginalRequest, remove_controlled_headers};
 use crate::middlewares::headers::{add_to_vary, cookie_name};
 use crate::middlewares::in_flight::Permit;
 use crate::middlewares::{PlannedStep, compression, cors};
@@ -218,17 +218,29 @@ impl Exchange for OpenExchange {
     fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>> {
         let mut notes = self.notes.get()?.borrow_mut();
         let original = notes.original.as_ref()?;
-        let (index, substitute) = self.response_steps().find_map(|(index, step)| match step {
-            PlannedStep::ErrorPages(pages) => Some((index, pages.substitute(status, original)?)),
-            _ => None,
-        })?;
+        let (index, mut substitute) =
+            self.response_steps().find_map(|(index, step)| match step {
+                PlannedStep::ErrorPages(pages) => {
+                    Some((index, pages.substitute(status, original)?))
+                }
+                _ => None,
+            })?;
+        remove_controlled_headers(&mut substitute.head.headers, self.chain.get()?)?;
         notes.substituting_step = index;
         Some(Box::new(substitute))
     }
 
-    /// The page comes from its step, so only the steps before that one edit it.
-    fn note_substituted(&self) {
-        self.reached_step_count.set(self.notes().substituting_step);
+    fn note_substitution(&self, failure: Option<&str>) {
+        let index = self.notes().substituting_step;
+        let Some(reason) = failure else {
+            // The page comes from its step, so only the steps before that one edit it.
+            self.reached_step_count.set(index);
+            return;
+        };
+        let step = self.response_steps().find(|(own, _)| *own == index);
+        if let Some((_, PlannedStep::ErrorPages(pages))) = step {
+            pages.warn(reason);
+        }
     }
 
     fn encoder(

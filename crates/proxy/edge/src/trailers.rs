@@ -41,7 +41,7 @@ fn is_reserved(name: &str, recorder: Option<&Recorder>) -> bool {
 }
 
 /// Returns true if the step may set or remove the request header `name`.
-fn controls_header(step: &PlannedStep, name: &str) -> bool {
+pub(crate) fn controls_header(step: &PlannedStep, name: &str) -> bool {
     match step {
         PlannedStep::RequestHeaders(edits) => edits.touches(name),
         PlannedStep::Authentication(Authentication::Basic(auth)) => auth

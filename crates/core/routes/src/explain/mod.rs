@@ -23,8 +23,8 @@ pub use self::other_routes::OtherRoute;
 pub use self::question::{Question, QuestionError};
 pub use self::tag_prefixes::{MistypedPrefix, TagPrefixes};
 use crate::model::{
-    Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
-    forwarded_addresses, redirects_to_https,
+    Action, AddressSource, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step,
+    Warning, forwarded_addresses, redirects_to_https,
 };
 use crate::table::{Entry, Found, LookupError, Table};
 
@@ -315,7 +315,7 @@ impl Walk<'_> {
             }
             Step::Allow(..) | Step::Deny(_) => {
                 let source = step.address_source();
-                let summary = match source.address_of(&self.request) {
+                let summary = match self.address_from(source) {
                     Some(address) if !step.refuses_client(address) => {
                         self.note(step, "this client may pass");
                         return None;
@@ -338,6 +338,16 @@ impl Walk<'_> {
         };
         self.note(step, effect);
         None
+    }
+
+    /// The forwarded addresses count only if a trusted proxy has sent them.
+    fn address_from(&self, source: &AddressSource) -> Option<IpAddr> {
+        let is_forwarded = !matches!(source, AddressSource::Client | AddressSource::Peer);
+        let peer = AddressSource::Peer.address_of(&self.request)?;
+        if is_forwarded && !(self.is_trusted)(peer) {
+            return None;
+        }
+        source.address_of(&self.request)
     }
 
     /// Returns true if `step` is an IP list that refuses an address in `X-Forwarded-For`.

@@ -259,6 +259,15 @@ impl Share {
 }
 
 impl BackendKey {
+    /// Returns the key of the same backend, whatever protections its instances ask for.
+    #[must_use]
+    pub fn without_protection(&self) -> BackendKey {
+        BackendKey {
+            protection: None,
+            ..self.clone()
+        }
+    }
+
     /// Returns the backend that consists of all instances of a service.
     pub fn of(service: &str) -> BackendKey {
         BackendKey {

@@ -206,6 +206,16 @@ impl Condition {
         (self.is_bound_to_hosts() && !has_pattern).then_some(hosts)
     }
 
+    /// True if the condition matches only the paths that it names.
+    pub fn is_bound_to_paths(&self) -> bool {
+        match self {
+            Condition::Path(_) => true,
+            Condition::All(parts) => parts.iter().any(Self::is_bound_to_paths),
+            Condition::Any(parts) => parts.iter().all(Self::is_bound_to_paths),
+            _ => false,
+        }
+    }
+
     fn in_parentheses(&self) -> String {
         match self {
             Condition::All(_) | Condition::Any(_) => format!("({self})"),

@@ -160,9 +160,15 @@ impl fmt::Display for StatusRange {
 }
 
 /// The starts of the media types that are compressed already, or that are streams of messages.
-const INCOMPRESSIBLE_TYPES: [&str; 9] = [
+const INCOMPRESSIBLE_TYPES: [&str; 15] = [
     "application/grpc",
     "application/gzip",
+    "application/vnd.rar",
+    "application/x-7z-compressed",
+    "application/x-bzip",
+    "application/x-gzip",
+    "application/x-rar",
+    "application/x-xz",
     "application/zip",
     "application/zstd",
     "audio/",

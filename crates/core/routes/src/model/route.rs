@@ -162,7 +162,8 @@ impl Route {
             is_last,
             &self.priority,
             (is_for_both_schemes, self.listeners.is_empty()),
-            &self.origin,
+            // Services that share a router have the same name for it, so sharing keeps its place.
+            (self.subject(), &self.origin),
             Reverse(self.transport),
             &self.listeners,
             &self.condition,

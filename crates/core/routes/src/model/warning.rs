@@ -80,8 +80,8 @@ pub enum Problem {
     )]
     IncompatibleProtections,
     #[error(
-        "only instances with protections of their own define its Traefik service, so it has no \
-         instance; define that service next to the router"
+        "only instances with protections of their own define the Traefik service that it uses; \
+         define that service next to the router"
     )]
     ProtectedTarget,
     #[error(

@@ -96,6 +96,15 @@ impl<'a> Block<'a> {
             .transpose()
     }
 
+    /// Reads a duration for which zero has a meaning.
+    pub fn duration_or_zero(&mut self, key: &'a str) -> Result<Option<Duration>, SettingsError> {
+        let text = self.value(key).and_then(Value::as_str);
+        match text.map(str::parse::<GoDuration>) {
+            Some(Ok(GoDuration::ZERO)) => Ok(Some(Duration::ZERO)),
+            _ => self.optional(key),
+        }
+    }
+
     /// Reads a value that must be present. An empty string is treated as missing.
     pub fn required<T: Setting>(&mut self, key: &'a str) -> Result<T, SettingsError> {
         let value = self.value(key).filter(|value| *value != "");

@@ -20,6 +20,7 @@ pub(super) fn read_tls_options(
     top: &mut Block<'_>,
     tls: &TlsSettings,
 ) -> Result<SortedMap<String, TlsOptions>, SettingsError> {
+    let https_needs_tls = top.flag("traefik_https_needs_tls")?;
     let mut named = SortedMap::new();
     for (name, mut block) in top.named_blocks("tls_options")? {
         let options = TlsOptions {
@@ -28,6 +29,10 @@ pub(super) fn read_tls_options(
         };
         if options.needs_client_certificate && tls.client_ca_file.is_none() {
             return Err(block.error("client_certificate", "needs client_ca_file"));
+        }
+        // A router without `tls` could not ask for a certificate and still serve plain HTTP.
+        if options.needs_client_certificate && name == "default" && !https_needs_tls {
+            return Err(block.error("client_certificate", "needs traefik_https_needs_tls"));
         }
         block.finish()?;
         named.insert(name.to_owned(), options);
@@ -76,7 +81,7 @@ pub(super) fn with_timeouts(
             .optional("response_timeout")?
             .or(options.response_timeout),
         request_timeout: block
-            .optional("request_timeout")?
+            .duration_or_zero("request_timeout")?
             .or(options.request_timeout),
         ..options
     })

@@ -49,7 +49,9 @@ fn compression(outer: &mut Block<'_>) -> Result<Option<Step>, SettingsError> {
 }
 
 fn cors(mut block: Block<'_>) -> Result<Step, SettingsError> {
-    let max_age = block.optional("max_age")?.unwrap_or(CORS_MAX_AGE_DEFAULT);
+    let max_age = block
+        .duration_or_zero("max_age")?
+        .unwrap_or(CORS_MAX_AGE_DEFAULT);
     let cors = Cors {
         origins: block.list("origins")?,
         origin_patterns: block.list("origin_regexes")?,
@@ -82,6 +84,9 @@ fn tokens<'a>(block: &mut Block<'a>, key: &'a str) -> Result<Vec<String>, Settin
 
 fn error_pages(mut block: Block<'_>) -> Result<Step, SettingsError> {
     let service: String = block.required("service")?;
+    if service == "*" {
+        return Err(block.error("service", "must name one service"));
+    }
     let path = block.text("path")?.unwrap_or_else(|| "/".to_owned());
     if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(block.error("path", "must start with a slash, and have no spaces"));

@@ -257,8 +257,7 @@ impl RouteReader<'_> {
     /// Reads the backends to which a route forwards, with their shares of the requests. The list is
     /// empty if the route has neither `split` nor `service`.
     fn splits(&self, block: &mut Block<'_>) -> Result<Vec<Split>, SettingsError> {
-        let mut route_backend = self.backend(block, &BackendKey::default())?;
-        route_backend.call_options = self.call_options(block)?;
+        let route_backend = self.backend(block, &BackendKey::default())?;
         let mut splits = Vec::new();
         let mut percent_sum = 0_u64;
         for mut split_block in block.blocks("split")? {
@@ -284,12 +283,17 @@ impl RouteReader<'_> {
         Ok(splits)
     }
 
-    /// Reads the transport that a route names, and the timeouts that the route sets itself.
+    /// Reads the transport that a route or a split names, and the timeouts that it sets itself.
     fn call_options(
         &self,
         block: &mut Block<'_>,
+        inherited: &BackendKey,
     ) -> Result<Option<Arc<CallOptions>>, SettingsError> {
-        let mut options = CallOptions::default();
+        let mut options = inherited
+            .call_options
+            .as_deref()
+            .cloned()
+            .unwrap_or_default();
         if let Some(name) = block.text("transport")? {
             let Some(named) = self.settings.transports.get(&name) else {
                 return Err(block.error("transport", format!("is {name:?}, which is unknown")));
@@ -361,7 +365,7 @@ impl RouteReader<'_> {
                 .choice("proxy_protocol", &versions)?
                 .or(inherited.proxy_protocol),
             is_mesh: block.optional("mesh")?.unwrap_or(inherited.is_mesh),
-            call_options: inherited.call_options.clone(),
+            call_options: self.call_options(block, inherited)?,
             ..BackendKey::default()
         };
         if backend.is_mesh && self.settings.mesh_service.is_none() {

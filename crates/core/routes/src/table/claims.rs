@@ -3,7 +3,7 @@
 use tribune_ordering::{CollectOrdered as _, Order as _};
 
 use crate::model::{
-    Action, AuthServer, Condition, HeaderEdit, Part, Problem, Route, Step, Transport, User,
+    Action, AuthServer, Condition, HeaderEdit, Part, Problem, Route, Step, Subset, Transport, User,
 };
 use crate::settings::{AllowedHosts, Claim, Settings, TagSettings};
 
@@ -36,6 +36,8 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
             None => return false,
         }
     }
+    remove_foreign_error_pages(route, allowed, problems);
+    let owner = route.origin.service().unwrap_or_default();
     let all = route.condition.named_hosts().into_iter();
     route.tls.implied_hosts = all
         .filter(|name| !written.contains(*name))
@@ -47,6 +49,36 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
         is_allowed
     });
     true
+}
+
+/// Error pages expose their service too, so it must be able to claim all hosts of the route.
+fn remove_foreign_error_pages(
+    route: &mut Route,
+    allowed: &AllowedHosts,
+    problems: &mut Vec<Problem>,
+) {
+    let Route {
+        steps,
+        condition,
+        origin,
+        ..
+    } = route;
+    steps.retain(|step| {
+        let Step::ErrorPages(pages) = step else {
+            return true;
+        };
+        let service = pages.backend.service.as_str();
+        let is_from_operator = !matches!(pages.backend.subset, Subset::Declared(_));
+        if is_from_operator || origin.service() == Some(service) {
+            return true;
+        }
+        let mut refusals = Vec::new();
+        confined(condition, service, allowed, &mut refusals);
+        let refusal = refusals.into_iter().next();
+        let is_allowed = refusal.is_none();
+        problems.extend(refusal.map(|refusal| Problem::NoErrorPages(refusal.into())));
+        is_allowed
+    });
 }
 
 /// Checks the parts of a middleware from tags, without following its references.

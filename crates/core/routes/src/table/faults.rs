@@ -4,13 +4,12 @@
 //! version. If two versions would each take something from the other, the older one stays.
 //! Invariant: at least one version stays, so a route that is bad in all of them still answers 503.
 
-use std::collections::BTreeSet;
-
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::Order as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::claims;
 use super::conflicts::Candidate;
+use super::hosts::Hosts;
 use crate::model::{Action, Declarations, Effect, Problem, Route, Warning};
 use crate::settings::TagSettings;
 
@@ -44,12 +43,6 @@ enum Subject {
     Route(String),
     Middleware(String),
     Service(String),
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Hosts {
-    Named(BTreeSet<String>),
-    Any,
 }
 
 /// Returns the positions of the versions to leave out, each with the warnings that say why.
@@ -220,43 +213,6 @@ impl Fault {
             subject: name.clone(),
             problem: problem.clone(),
             effect: Effect::InstanceLeftOut,
-        }
-    }
-}
-
-impl Default for Hosts {
-    fn default() -> Hosts {
-        Hosts::none()
-    }
-}
-
-impl Hosts {
-    fn none() -> Hosts {
-        Hosts::Named(BTreeSet::new())
-    }
-
-    fn is_empty(&self) -> bool {
-        matches!(self, Hosts::Named(names) if names.is_empty())
-    }
-
-    fn of(route: &Route) -> Hosts {
-        match route.condition.exact_hosts() {
-            Some(names) => Hosts::Named(names.into_iter().map(str::to_owned).collect_set()),
-            None => Hosts::Any,
-        }
-    }
-
-    fn add(&mut self, other: &Hosts) {
-        match (&mut *self, other) {
-            (Hosts::Named(names), Hosts::Named(more)) => names.extend(more.iter().cloned()),
-            _ => *self = Hosts::Any,
-        }
-    }
-
-    fn overlap(&self, other: &Hosts) -> bool {
-        match (self, other) {
-            (Hosts::Named(names), Hosts::Named(others)) => !names.is_disjoint(others),
-            _ => !self.is_empty() && !other.is_empty(),
         }
     }
 }

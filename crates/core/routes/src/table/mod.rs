@@ -9,6 +9,7 @@ mod cookies;
 mod entry;
 mod faults;
 mod footprint;
+mod hosts;
 mod https_hosts;
 mod index;
 mod listener_steps;
@@ -36,8 +37,8 @@ use self::maps::{ArcMap, OrdMap};
 use self::memory::Demands;
 use self::names::Names;
 use self::resolve::{Inputs, Resolved, WithdrawnVersions};
-pub use self::service::Registration;
 use self::service::Service;
+pub use self::service::{Health, Registration};
 pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
 use crate::model::{
@@ -183,15 +184,15 @@ impl Table {
         self.refresh(&stale, SortedSet::new(), changes)
     }
 
-    /// Keeps the routes of a service, as if none of its instances were healthy.
+    /// Keeps the routes of a service, as if the agents of all its instances were away.
     pub fn set_down(&mut self, name: &str) -> Changes {
         let Some(service) = self.services.get_shared(name) else {
             return Changes::default();
         };
         let mut instances = service.registrations();
-        instances
-            .iter_mut()
-            .for_each(|instance| instance.is_healthy = false);
+        for instance in &mut instances {
+            instance.health = instance.health.max(Health::Unchecked);
+        }
         self.set_service(name, &instances)
     }
 
@@ -298,7 +299,7 @@ impl Table {
                 .asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
     }
 
-    /// True if all routes that name this host refuse TLS 1.2, so that the handshake can refuse it.
+    /// True if all routes that may match this host refuse TLS 1.2, so that the handshake can refuse it.
     pub fn needs_tls13(&self, server_name: &str) -> bool {
         self.usage.needs_tls13(server_name)
     }

@@ -1,21 +1,23 @@
 //! Turns what the instances of one service declare into routes: follows the names of middlewares
 //! and services, settles disagreements among the instances, and applies the operator's rules.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
+use super::conflicts::backends::{self, Unions};
 use super::conflicts::{self, Candidate, MatchKey, ProtectionProfile, VersionRoutes};
 use super::faults::{self, Assessment};
 use super::memory::Budget;
 use super::names::{Definition, Name, Names, Suppliers, Undefined};
-use super::service::Service;
+use super::service::{Health, Service};
 use super::{claims, footprint};
 use crate::model::{
     Action, BackendKey, Declarations, DeclaredRoute, Effect, ErrorPages, Middleware, Part, Problem,
-    ProtectionId, Reference, Route, Step, Subset, Target, Warning,
+    Reference, Route, Step, Target, Warning,
 };
 use crate::settings::{Settings, likely_mistakes};
 
@@ -61,7 +63,7 @@ pub(super) struct WithdrawnVersions {
 struct StayingVersions {
     deciding: SortedMap<usize, ResolvedVersion>,
     unhealthy: SortedMap<usize, ResolvedVersion>,
-    /// True if no healthy version has a route. The unhealthy versions then decide too.
+    /// True if no healthy version has a route, so that less healthy versions decide.
     is_down: bool,
 }
 
@@ -138,7 +140,6 @@ impl Resolved {
             resolved.add_unhealthy_version(position, version);
         }
         resolved.add_deciding_versions(staying.deciding, staying.is_down);
-        resolved.warn_about_protected_targets(inputs.name);
 
         // The withdrawn versions are found again when one of these names or the allowance changes.
         resolved
@@ -192,22 +193,27 @@ impl Resolved {
         resolver: Resolver<'a>,
     ) -> StayingVersions {
         let service = inputs.service;
-        let versions = self.resolve_within_budget(inputs, resolver);
-        let has_healthy_route = versions
+        let mut versions = self.resolve_within_budget(inputs, resolver);
+        refuse_protected_targets(&mut versions, inputs.name);
+        let with_routes = versions
             .iter()
-            .any(|(position, version)| service.is_healthy(*position) && version.declares_routes);
-        let is_down = !has_healthy_route;
+            .filter(|(_, version)| version.declares_routes);
+        let best_health = with_routes
+            .map(|(position, _)| service.health(*position))
+            .min();
+        let best_health = best_health.unwrap_or(Health::Failing);
+        let is_down = best_health != Health::Passing;
         let (mut deciding, unhealthy): (SortedMap<_, _>, SortedMap<_, _>) = versions
             .into_iter()
-            .partition(|(position, _)| is_down || service.is_healthy(*position));
+            .partition(|(position, _)| service.health(*position) <= best_health);
 
         let mut oldest_first: Vec<(usize, &Assessment)> = service
             .oldest_first()
             .iter()
             .filter_map(|position| Some((*position, &deciding.get(position)?.assessment)))
             .collect();
-        // Unhealthy versions decide only if the healthy ones have no routes, so they come first.
-        oldest_first.order_by_key(|(position, _)| service.is_healthy(*position));
+        // The healthier ones among these versions have no routes, so they come last.
+        oldest_first.order_by_key(|(position, _)| Reverse(service.health(*position)));
         for (position, warnings) in faults::leave_out(inputs.name, &oldest_first) {
             deciding.remove(&position);
             self.left_out.insert(position);
@@ -254,7 +260,7 @@ impl Resolved {
         versions
     }
 
-    /// Adds a version whose routes do not count, because another version is healthy.
+    /// Adds a version whose routes do not count, because another version is healthier.
     fn add_unhealthy_version(&mut self, position: usize, version: ResolvedVersion) {
         self.backends.insert(position, version.backends);
         for mut warning in version.warnings {
@@ -277,20 +283,37 @@ impl Resolved {
             self.warnings.extend(version.warnings);
             newest_first.push(version.own);
         }
+        let mut unions = Unions::default();
         for (key, mut candidate) in conflicts::merge_versions(newest_first, &mut self.warnings) {
+            unions.unite(&mut candidate.route);
             candidate.standing.is_down = is_down;
             self.routes.insert(Arc::new(key), candidate);
         }
+        for own in self.backends.values_mut() {
+            unions.extend(own);
+        }
     }
+}
 
-    /// Finds the routers that borrow a Traefik service from another version, but may not reach it.
-    fn warn_about_protected_targets(&mut self, service: &str) {
-        let declared: SortedSet<&BackendKey> = self.backends.values().flatten().collect();
-        for Candidate { route, .. } in self.routes.values() {
-            let mut own = route.action.backends().filter(|key| key.service == service);
-            if own.any(|key| !declared.contains(key)) {
+impl ResolvedVersion {
+    /// Refuses the uses of a Traefik service that no instance lends.
+    fn refuse_backends(&mut self, is_missing: impl Fn(&BackendKey) -> bool) {
+        for candidate in &mut self.own.routes {
+            let route = &mut candidate.route;
+            let step_count = route.steps.len();
+            let has_no_pages =
+                |step: &Step| matches!(step, Step::ErrorPages(pages) if is_missing(&pages.backend));
+            route.steps.retain(|step| !has_no_pages(step));
+            if route.steps.len() < step_count {
+                let problem = Problem::NoErrorPages(Problem::ProtectedTarget.into());
+                self.warnings.insert(route.warning(problem, Effect::Served));
+            }
+            if route.action.backends().any(&is_missing) {
                 self.warnings
                     .insert(route.warning(Problem::ProtectedTarget, Effect::Closed));
+                route.steps.clear();
+                route.action = Action::Closed(Problem::ProtectedTarget);
+                self.assessment.add_route(candidate);
             }
         }
     }
@@ -355,38 +378,18 @@ impl<'a> Resolver<'a> {
             }
         }
         let profile = ProtectionProfile::of(&routes, declarations.has_unreadable_route());
+        let declared = declarations.backends();
         for Candidate { route, .. } in &mut routes {
-            limit_backends(&mut route.action, self.service_name, profile.id);
-            for step in &mut route.steps {
-                if let Step::ErrorPages(pages) = step {
-                    limit_backend(&mut pages.backend, self.service_name, profile.id);
-                }
-            }
+            backends::limit_to_own(route, &declared, profile.id);
         }
+        let is_shared = self.settings.tags.shares_services(self.service_name);
         Ok(ResolvedVersion {
             own: VersionRoutes { routes, profile },
-            backends: self.backends(declarations, profile.id),
+            backends: backends::of_version(&declared, profile.id, is_shared),
             warnings,
             assessment,
             declares_routes: !declarations.routes.is_empty(),
         })
-    }
-
-    /// Returns the backends that the instances of a version belong to.
-    fn backends(&self, declarations: &Declarations, id: ProtectionId) -> Vec<BackendKey> {
-        let is_shared = self.settings.tags.shares_services(self.service_name);
-        let mut backends = Vec::new();
-        for key in declarations.backends() {
-            backends.push(BackendKey {
-                protection: Some(id),
-                ..key.clone()
-            });
-            // The operator lets the routers of other services reach all of these instances.
-            if is_shared {
-                backends.push(key.clone());
-            }
-        }
-        backends
     }
 
     fn route(&mut self, declared: &'a DeclaredRoute, own: &'a Declarations) -> Route {
@@ -501,12 +504,10 @@ impl<'a> Resolver<'a> {
             return Ok(action.clone());
         }
         if let Some(of_other_version) = own.and(self.services.get(name).copied()) {
-            let mut action = of_other_version.clone();
-            limit_backends(&mut action, self.service_name, ProtectionId::UNPROTECTED);
-            return Ok(action);
+            return Ok(backends::borrow(of_other_version));
         }
         match self.foreign(Name::Service(name.to_owned())) {
-            Ok(Definition::Service(action)) => Ok(action.clone()),
+            Ok(Definition::Service(action)) => Ok(backends::borrow(action)),
             Err(Undefined::Ambiguous) => Err(Problem::AmbiguousReference(name.to_owned())),
             Err(Undefined::NotShared) => Err(Problem::NotShared(name.to_owned())),
             _ => Err(Problem::UnknownService(name.to_owned())),
@@ -522,20 +523,13 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Limits an action's backends in `service` to the instances with these protections, unless they
-/// are limited already.
-fn limit_backends(action: &mut Action, service: &str, id: ProtectionId) {
-    let Action::Forward(forward) = action else {
-        return;
-    };
-    for split in &mut forward.splits {
-        limit_backend(&mut split.backend, service, id);
-    }
-}
-
-fn limit_backend(key: &mut BackendKey, service: &str, id: ProtectionId) {
-    if key.service == service && matches!(key.subset, Subset::Declared(_)) {
-        key.protection.get_or_insert(id);
+/// A version may use another version's Traefik service only if some instance lends it.
+fn refuse_protected_targets(versions: &mut SortedMap<usize, ResolvedVersion>, service: &str) {
+    let is_lent = |key: &BackendKey| key.service == service && key.protection.is_none();
+    let all = versions.values().flat_map(|version| &version.backends);
+    let lent: SortedSet<BackendKey> = all.filter(|key| is_lent(key)).cloned().collect();
+    for version in versions.values_mut() {
+        version.refuse_backends(|key| is_lent(key) && !lent.contains(key));
     }
 }
 

@@ -22,19 +22,28 @@ pub struct Registration<'a> {
     /// The index of its last change. If healthy instances disagree, the highest one counts. The
     /// lowest index among the instances of a version is the age of that version.
     pub index: u64,
-    /// False if one of its checks is critical.
-    pub is_healthy: bool,
+    pub health: Health,
+}
+
+/// Ordered from best to worst. Only the tags of a service's healthiest instances count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Health {
+    /// None of its checks is critical.
+    Passing,
+    /// Its agent is away or has not run the checks yet, so the instance may well be working.
+    Unchecked,
+    Failing,
 }
 
 #[derive(Default)]
 pub(super) struct Service {
     by_tags: SortedMap<Vec<String>, TagSet>,
-    /// The different things that the instances declare: the healthy first, then the latest.
+    /// The different things that the instances declare: the healthiest first, then the latest.
     versions: Vec<Arc<Version>>,
     /// The positions of all versions, in the order of their earliest registrations.
     oldest_first: Vec<usize>,
-    /// How many of the versions have a healthy instance.
-    healthy_count: usize,
+    /// The health of each version's healthiest instance, by position.
+    healths: Vec<Health>,
     /// The regular expressions of all versions.
     patterns: BTreeSet<Pattern>,
     /// The allowance that reading all its tags needs.
@@ -42,18 +51,18 @@ pub(super) struct Service {
 }
 
 struct TagSet {
-    /// The highest among its healthy instances, or among all if it has none.
+    /// The highest among its healthiest instances.
     index: u64,
     /// The lowest index among all its instances.
     first_index: u64,
-    is_healthy: bool,
+    health: Health,
     /// The position of its version. None if that does not fit into the memory.
     position: Option<usize>,
 }
 
 /// A set of tags while its service is read.
 struct ReadSet<'a> {
-    /// Its latest healthy instance, or its latest one if none is healthy.
+    /// The latest among its healthiest instances.
     latest: Registration<'a>,
     /// The lowest index among all its instances.
     first_index: u64,
@@ -108,7 +117,7 @@ impl Service {
         // new instance cannot displace them.
         let mut reader = VersionReader::new(name, settings, allowance_bytes, old);
         let mut in_memory_order: Vec<&mut ReadSet<'_>> = sets.iter_mut().rev().collect();
-        in_memory_order.order_by_key(|set| (!set.latest.is_healthy, set.first_index));
+        in_memory_order.order_by_key(|set| (set.latest.health, set.first_index));
         for set in in_memory_order {
             set.version = reader.read(set.latest.tags);
         }
@@ -129,18 +138,18 @@ impl Service {
             let Registration {
                 tags,
                 index,
-                is_healthy,
+                health,
             } = latest;
             let position = version.and_then(|NumberedVersion { number, version }| {
                 let position = positions_by_number.get_mut(number)?;
-                Some(*position.get_or_insert_with(|| service.add_version(version, is_healthy)))
+                Some(*position.get_or_insert_with(|| service.add_version(version, health)))
             });
             service.by_tags.insert(
                 tags.to_vec(),
                 TagSet {
                     index,
                     first_index,
-                    is_healthy,
+                    health,
                     position,
                 },
             );
@@ -169,7 +178,7 @@ impl Service {
                 registrations.push(Registration {
                     tags,
                     index,
-                    is_healthy: set.is_healthy,
+                    health: set.health,
                 });
             }
         }
@@ -182,14 +191,17 @@ impl Service {
     }
 
     pub fn declares_the_same(&self, other: &Service) -> bool {
-        self.healthy_count == other.healthy_count
+        self.healths == other.healths
             && self.demand_bytes == other.demand_bytes
             && self.oldest_first == other.oldest_first
             && self.versions == other.versions
     }
 
-    pub fn is_healthy(&self, position: usize) -> bool {
-        position < self.healthy_count
+    pub fn health(&self, position: usize) -> Health {
+        self.healths
+            .get(position)
+            .copied()
+            .unwrap_or(Health::Failing)
     }
 
     /// True if all versions define the same middlewares and Traefik services.
@@ -199,14 +211,12 @@ impl Service {
         all.all(|other| other.middlewares == first.middlewares && other.services == first.services)
     }
 
-    /// What the healthy instances declare, or all if none is healthy. The latest comes first, and
-    /// the versions at the positions in `left_out` are skipped.
+    /// What the healthiest instances declare. The latest comes first, and the versions at the
+    /// positions in `left_out` are skipped.
     pub fn declarations(&self, left_out: &BTreeSet<usize>) -> Vec<&Declarations> {
-        let count = if self.healthy_count == 0 {
-            self.versions.len()
-        } else {
-            self.healthy_count
-        };
+        let count = self
+            .healths
+            .partition_point(|health| *health == self.health(0));
         let versions = self.versions.iter().take(count).enumerate();
         let staying = versions.filter(|(position, _)| !left_out.contains(position));
         staying.map(|(_, version)| &version.declarations).collect()
@@ -223,7 +233,7 @@ impl Service {
                     .map(|version| (position, &version.declarations)),
             );
         }
-        all.order_by_key(|(position, _)| !self.is_healthy(*position));
+        all.order_by_key(|(position, _)| self.health(*position));
         all
     }
 
@@ -262,9 +272,9 @@ impl Service {
     }
 
     /// Returns its position.
-    fn add_version(&mut self, version: Arc<Version>, is_healthy: bool) -> usize {
+    fn add_version(&mut self, version: Arc<Version>, health: Health) -> usize {
         self.versions.push(version);
-        self.healthy_count += usize::from(is_healthy);
+        self.healths.push(health);
         self.versions.len() - 1
     }
 }
@@ -362,7 +372,7 @@ impl Version {
 
 /// Groups instances by their tags. The healthy sets come first, and then the latest.
 fn sets_of_tags<'a>(instances: &[Registration<'a>]) -> Vec<ReadSet<'a>> {
-    let rank = |instance: &Registration<'_>| (!instance.is_healthy, Reverse(instance.index));
+    let rank = |instance: &Registration<'_>| (instance.health, Reverse(instance.index));
     let mut by_tags = SortedMap::new();
     for &instance in instances {
         let new = ReadSet {

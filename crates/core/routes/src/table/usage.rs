@@ -20,6 +20,8 @@ pub(super) struct Usage {
     unplaced_tls_routes: isize,
     /// The routes that need a client certificate, and whose hosts `hosts` cannot tell.
     hostless_certificate_routes: isize,
+    /// The routes that accept TLS 1.2, and whose hosts `hosts` cannot tell.
+    hostless_tls12_routes: isize,
     pub https_hosts: HttpsHosts,
 }
 
@@ -71,6 +73,10 @@ impl Usage {
             if route.tls.needs_client_certificate && !has_simple_hosts(&route.condition) {
                 self.hostless_certificate_routes += step;
             }
+            let accepts_tls12 = route.transport.terminates_tls() && !route.tls.needs_tls13;
+            if accepts_tls12 && !has_simple_hosts(&route.condition) {
+                self.hostless_tls12_routes += step;
+            }
             if is_unplaced_tls(route) {
                 self.unplaced_tls_routes += step;
             } else if is_tls(route) {
@@ -121,22 +127,26 @@ impl Usage {
 
     /// The name is in lower case.
     pub fn asks_client_certificate(&self, name: &str) -> bool {
-        let asks = |key: &str| {
-            self.hosts
-                .get(key)
-                .is_some_and(|usage| usage.with_client_certificate > 0)
-        };
-        let mut parents = name
-            .match_indices('.')
-            .filter_map(|(dot, _)| name.get(dot..));
+        let mut matching = self.matching_hosts(name);
         self.hostless_certificate_routes > 0
-            || asks(name)
-            || parents.any(|parent| asks(&format!("*{parent}")))
+            || matching.any(|usage| usage.with_client_certificate > 0)
     }
 
     pub fn needs_tls13(&self, name: &str) -> bool {
-        let usage = self.hosts.get(&name.to_ascii_lowercase());
-        usage.is_some_and(|usage| usage.with_tls13 == usage.all)
+        let name = name.to_ascii_lowercase();
+        let mut matching = self.matching_hosts(&name).peekable();
+        self.hostless_tls12_routes == 0
+            && matching.peek().is_some()
+            && matching.all(|usage| usage.with_tls13 == usage.all)
+    }
+
+    /// Returns the counts for a name in lower case, and for each pattern that covers it.
+    fn matching_hosts(&self, name: &str) -> impl Iterator<Item = &HostUsage> {
+        let parents = name
+            .match_indices('.')
+            .filter_map(|(dot, _)| name.get(dot..));
+        let patterns = parents.filter_map(|parent| self.hosts.get(&format!("*{parent}")));
+        self.hosts.get(name).into_iter().chain(patterns)
     }
 
     pub fn https_routes(&self, listener: &str, name: &str) -> HttpsRoutes {

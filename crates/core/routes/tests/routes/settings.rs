@@ -356,3 +356,37 @@ fn a_listener_refuses_a_middleware_that_it_cannot_run() {
         assert!(error.starts_with(expected), "{error}");
     }
 }
+
+#[test]
+fn a_split_overrides_the_timeouts_of_its_route() {
+    let split = json!([{"percent": 50}, {"percent": 50, "request_timeout": "0s"}]);
+    let route = json!({"service": "web", "request_timeout": "5s", "split": split});
+    let settings = read(&json!({"listen": ":80", "routes": [route]}));
+    let backends = settings.routes[0].action.backends();
+    let timeouts = backends.map(|key| key.call_options.as_ref().unwrap().request_timeout.unwrap());
+    assert_eq!(Vec::from_iter(timeouts.map(|time| time.as_secs())), [5, 0]);
+}
+
+#[test]
+fn a_setting_that_could_not_keep_its_promise_is_refused() {
+    let pages = json!({"service": "*", "statuses": [404]});
+    for (key, value, reason) in [
+        (
+            "tls_options",
+            json!({"default": {"client_certificate": true}}),
+            "needs traefik_https_needs_tls",
+        ),
+        (
+            "routes",
+            json!([{"service": "web", "error_pages": pages}]),
+            "must name one service",
+        ),
+    ] {
+        let block = json!({
+            "listen_https": ":443", "certificate_dir": "d", "client_ca_file": "ca",
+            "routes_from_tags": true, key: value,
+        });
+        let error = Settings::split(&block).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}

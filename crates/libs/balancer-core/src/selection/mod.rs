@@ -139,19 +139,20 @@ impl Selection {
         now: Duration,
     ) -> Selection {
         let rows: Vec<&CheckServiceNode> = rows.iter().collect();
-        self.follow_borrowed(&rows, departed_nodes, now)
+        self.follow_borrowed(&rows, departed_nodes, &|_| true, now)
     }
 
-    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. This is
-    /// [`Selection::follow`] for callers that have only references to the rows.
+    /// This is [`Selection::follow`] for callers that have picked `rows` from a larger response. An
+    /// instance that is missing from `rows` can be away only if `may_be_missing` accepts it.
     #[must_use]
     pub fn follow_borrowed(
         &self,
         rows: &[&CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
+        may_be_missing: &dyn Fn(&Instance) -> bool,
         now: Duration,
     ) -> Selection {
-        let mut selection = self.rebuild_from_rows(rows, departed_nodes, now);
+        let mut selection = self.rebuild_from_rows(rows, departed_nodes, may_be_missing, now);
         selection.record_agent_states(rows);
         selection
     }
@@ -183,6 +184,7 @@ impl Selection {
         &self,
         rows: &[&CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
+        may_be_missing: &dyn Fn(&Instance) -> bool,
         now: Duration,
     ) -> Selection {
         // If the share of healthy instances is below the service's panic threshold, the checks
@@ -204,7 +206,7 @@ impl Selection {
         let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         let may_use_away = usable.is_empty() && now < away_until;
         let away = if may_use_away {
-            self.away_instances(rows, departed_nodes)
+            self.away_instances(rows, departed_nodes, may_be_missing)
         } else {
             Vec::new()
         };
@@ -238,6 +240,7 @@ impl Selection {
         &self,
         rows: &[&CheckServiceNode],
         departed_nodes: &BTreeSet<String>,
+        may_be_missing: &dyn Fn(&Instance) -> bool,
     ) -> Vec<Instance> {
         let mut by_id = BTreeMap::new();
         for row in rows {
@@ -245,6 +248,7 @@ impl Selection {
         }
         let is_away = |target: &&Target| match (by_id.get(&target.instance.id), target.agent) {
             (Some(row), _) => Instance::is_unchecked(row),
+            (None, _) if !may_be_missing(&target.instance) => false,
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
             // The instance's agent had already left the cluster at an earlier update. Keep the

@@ -44,6 +44,8 @@ pub struct EncodedBody<B> {
     turn_bytes: usize,
     /// The trailers of `inner`, which wait until the encoder's last output has been sent.
     trailers: Option<Frame<Bytes>>,
+    /// The error of `inner`, which waits for one turn, so that the head of the response is sent.
+    error: Option<BoxError>,
 }
 
 impl<B: Body<Data = Bytes, Error = BoxError> + Unpin> EncodedBody<B> {
@@ -54,6 +56,7 @@ impl<B: Body<Data = Bytes, Error = BoxError> + Unpin> EncodedBody<B> {
             has_unflushed_data: false,
             turn_bytes: 0,
             trailers: None,
+            error: None,
         }
     }
 
@@ -62,13 +65,24 @@ impl<B: Body<Data = Bytes, Error = BoxError> + Unpin> EncodedBody<B> {
     }
 
     pub fn poll_frame(&mut self, context: &mut Context<'_>) -> NextFrame {
+        if let Some(error) = self.error.take() {
+            return Poll::Ready(Some(Err(error)));
+        }
         while let Some(encoder) = &mut self.encoder {
             if self.turn_bytes >= TURN_BYTES_MAX {
                 self.turn_bytes = 0;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let output = match Pin::new(&mut self.inner).poll_frame(context)? {
+            let next = match Pin::new(&mut self.inner).poll_frame(context) {
+                Poll::Ready(Some(Err(error))) => {
+                    self.error = Some(error);
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                other => other?,
+            };
+            let output = match next {
                 Poll::Ready(Some(frame)) if frame.is_data() => {
                     let data = frame.into_data().unwrap_or_default();
                     self.has_unflushed_data = true;

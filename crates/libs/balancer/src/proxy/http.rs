@@ -266,8 +266,9 @@ impl Worker {
                 progress: &progress,
             };
             let original = answer.response.headers();
-            if let Some(page) = Box::pin(context.fetch_substitute(*substitute, original)).await {
-                exchange.note_substituted();
+            let page = Box::pin(context.fetch_substitute(*substitute, original)).await;
+            exchange.note_substitution(page.as_ref().err().map(String::as_str));
+            if let Ok(page) = page {
                 answer = Answer {
                     ends_connection: has_unread_input,
                     ..Answer::new(page.0.map(ResponseBody::text))

@@ -247,10 +247,11 @@ impl Backends {
     /// Stores the catalog rows of a service that defines routes in its service tags. `None` removes
     /// the service.
     pub fn set_declared(&mut self, service: &str, rows: Option<Rows>) {
-        match rows {
-            Some(rows) => self.declared.insert(service.to_owned(), rows),
-            None => self.declared.remove(service),
-        };
+        let earlier = self.declared.remove(service).unwrap_or_default();
+        if let Some(mut rows) = rows {
+            rows.remember(earlier);
+            self.declared.insert(service.to_owned(), rows);
+        }
         self.mark_stale(service);
     }
 
@@ -396,11 +397,20 @@ impl Backends {
             Some(rows) => rows.by_backend(service, table),
             None => HashMap::new(),
         };
+        let predecessors = predecessors(removed);
         for slot in self.slots_of(service) {
             let address_rows = self.address_rows(slot, declared_rows);
             let Some((backend, address_rows)) = slot.backend.load_full().zip(address_rows) else {
                 continue;
             };
+            let mut earlier = backend.selection();
+            let is_new = !earlier.is_known && !predecessors.is_empty();
+            let predecessor = is_new
+                .then(|| predecessors.get(&slot.key.without_protection()))
+                .flatten();
+            if let Some(predecessor) = predecessor {
+                earlier = Arc::new(earlier.take_over(predecessor, now()));
+            }
             // Instances can define routes in their service tags. The backend of such a route gets
             // only the instances whose tags define the route.
             let tagged = match declared_rows {
@@ -408,11 +418,15 @@ impl Backends {
                     let instances = tagged_by_backend
                         .get(&slot.key)
                         .map_or(&[][..], Vec::as_slice);
-                    Some(TaggedInstances { instances, among })
+                    Some(TaggedInstances {
+                        instances,
+                        among,
+                        inherited_under: predecessor.map(|_| table),
+                    })
                 }
                 _ => None,
             };
-            let mut selection = address_rows.follow(&backend.selection(), &slot.key, tagged);
+            let mut selection = address_rows.follow(&earlier, &slot.key, tagged);
             // Backends with the same connection settings and port share what they know about each
             // instance, such as its counters and whether it is ejected.
             selection.share(
@@ -478,6 +492,16 @@ impl Backends {
         self.named_by_host = named;
         self.wake_watch_task();
     }
+}
+
+/// A backend gets a new key when its protections change. This returns the instances of the
+/// `removed` backends, by their keys without protections, so that those that are away stay in use.
+fn predecessors(removed: &[Arc<Slot>]) -> HashMap<BackendKey, Arc<Selection>> {
+    let keyed_by_protections = removed.iter().filter(|slot| slot.key.protection.is_some());
+    keyed_by_protections
+        .filter_map(|slot| Some((slot.key.without_protection(), slot.selection()?)))
+        .filter(|(_, selection)| selection.targets().next().is_some())
+        .collect()
 }
 
 /// The family (the shared connection settings) and the port of a backend. Backends with equal keys

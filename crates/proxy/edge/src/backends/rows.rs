@@ -8,21 +8,24 @@
 //! `Rows::by_backend` groups the instances by what they declare. `Rows::follow` then builds each
 //! backend's new set of instances.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, is_maintenance};
-use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
+use tribune_balancer::{Instance, Selection};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_routes::model::{BackendKey, Warning};
-use tribune_routes::table::{Registration, Table};
+use tribune_routes::table::{Health, Registration, Table};
 
 /// The catalog rows of one service.
 #[derive(Default)]
 pub(crate) struct Rows {
     rows: Vec<SharedRow>,
+    /// If `rows` is empty, the rows from before the last instances vanished.
+    last_known: Vec<SharedRow>,
     /// The names of the nodes that have left the cluster.
     pub left: BTreeSet<String>,
     /// True if the balancer's ACL token may not read the service's instances.
@@ -50,6 +53,9 @@ pub(super) struct TaggedInstances<'a> {
     /// The catalog result from which `instances` were picked. It also says which nodes have left
     /// the cluster, and whether the load balancer may read the service at all.
     pub among: &'a Rows,
+    /// Set if the backend starts with the instances of another one. A vanished instance may then
+    /// stay only if its last known tags declare the new backend in this table.
+    pub inherited_under: Option<&'a Table>,
 }
 
 /// A service instance whose route tags cannot be used, with the reasons. The instance is excluded
@@ -105,6 +111,7 @@ impl Rows {
         rows.shrink_to_fit();
         Rows {
             rows,
+            last_known: Vec::new(),
             left: left.clone(),
             is_hidden: false,
         }
@@ -116,6 +123,17 @@ impl Rows {
         Rows {
             is_hidden: true,
             ..Rows::default()
+        }
+    }
+
+    /// Keeps the `earlier` rows in mind, if there are no others.
+    pub fn remember(&mut self, earlier: Rows) {
+        if self.is_empty() {
+            self.last_known = if earlier.is_empty() {
+                earlier.last_known
+            } else {
+                earlier.rows
+            };
         }
     }
 
@@ -138,16 +156,10 @@ impl Rows {
     /// Returns what the route table needs to know about each instance.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
         self.contents()
-            .map(|RowContents { row, tags }| {
-                let is_healthy = row
-                    .checks
-                    .iter()
-                    .all(|check| check.status != STATUS_CRITICAL);
-                Registration {
-                    tags,
-                    index: row.service.modify_index,
-                    is_healthy,
-                }
+            .map(|RowContents { row, tags }| Registration {
+                tags,
+                index: row.service.modify_index,
+                health: health_of(row),
             })
             .collect()
     }
@@ -203,7 +215,16 @@ impl Rows {
         // node as departed if either list says so. Likewise, report a missing ACL permission if
         // either list could not be read.
         let rows_with_tags = tagged.as_ref().map(|tagged| tagged.among);
-        let rows = self.members_of(key, tagged);
+        let inherited_under = tagged.as_ref().and_then(|tagged| tagged.inherited_under);
+        let listed = LazyCell::new(|| self.ids_of_listed(key, rows_with_tags));
+        let heirs =
+            LazyCell::new(|| inherited_under.map(|table| self.ids_of_last_known(key, table)));
+        // An instance that the catalog lists outside this backend is not away. It has left it.
+        let may_be_missing = |instance: &Instance| {
+            let id = (instance.node.as_str(), instance.service_id());
+            !listed.contains(&id) && heirs.as_ref().is_none_or(|heirs| heirs.contains(&id))
+        };
+        let rows = self.members_of(key, tagged.map(|tagged| tagged.instances));
         let departed_nodes = self
             .left
             .iter()
@@ -217,12 +238,37 @@ impl Rows {
                 for row in &mut rows {
                     row.service.port = port.into();
                 }
-                earlier.follow(&rows, &departed_nodes, now())
+                let rows: Vec<_> = rows.iter().collect();
+                earlier.follow_borrowed(&rows, &departed_nodes, &may_be_missing, now())
             }
-            _ => earlier.follow_borrowed(&rows, &departed_nodes, now()),
+            _ => earlier.follow_borrowed(&rows, &departed_nodes, &may_be_missing, now()),
         };
         selection.is_hidden = self.is_hidden || rows_with_tags.is_some_and(|rows| rows.is_hidden);
         selection
+    }
+
+    /// Returns the ids that the backend `key` would have if all instances `among` declared it.
+    fn ids_of_listed<'a>(
+        &'a self,
+        key: &BackendKey,
+        among: Option<&'a Rows>,
+    ) -> HashSet<RowId<'a>> {
+        let Some(among) = among else {
+            return HashSet::new();
+        };
+        let instances: Vec<_> = among.rows.iter().map(SharedRow::row).collect();
+        let members = self.members_of(key, Some(&instances));
+        members.into_iter().map(id_of).collect()
+    }
+
+    fn ids_of_last_known(&self, key: &BackendKey, table: &Table) -> HashSet<RowId<'_>> {
+        let declares = |shared: &&SharedRow| {
+            table
+                .declared_backends(&key.service, shared.tags())
+                .contains(key)
+        };
+        let members = self.last_known.iter().filter(declares);
+        members.map(|shared| id_of(shared.row())).collect()
     }
 
     /// Returns the rows to which the backend `key` sends its requests: the `tagged` instances if
@@ -233,10 +279,10 @@ impl Rows {
     fn members_of<'a>(
         &'a self,
         key: &BackendKey,
-        tagged: Option<TaggedInstances<'a>>,
+        tagged: Option<&[&'a CheckServiceNode]>,
     ) -> Vec<&'a CheckServiceNode> {
         let address_rows = self.rows.iter().map(SharedRow::row);
-        let Some(TaggedInstances { instances, .. }) = tagged else {
+        let Some(instances) = tagged else {
             return address_rows.collect();
         };
         if !key.is_mesh {
@@ -248,6 +294,27 @@ impl Rows {
             .collect();
         ids.order();
         address_rows.filter(|row| serves(row, &ids)).collect()
+    }
+}
+
+/// The name of an instance's node, and its service id.
+type RowId<'a> = (&'a str, &'a str);
+
+fn id_of(row: &CheckServiceNode) -> RowId<'_> {
+    (&row.node.node, &row.service.id)
+}
+
+fn health_of(row: &CheckServiceNode) -> Health {
+    if row
+        .checks
+        .iter()
+        .all(|check| check.status != STATUS_CRITICAL)
+    {
+        Health::Passing
+    } else if Instance::is_unchecked(row) {
+        Health::Unchecked
+    } else {
+        Health::Failing
     }
 }
 
@@ -348,6 +415,7 @@ mod tests {
         let tagged = TaggedInstances {
             instances: &instances,
             among: &Rows::default(),
+            inherited_under: None,
         };
         let key = BackendKey {
             is_mesh: true,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flate2::write::GzEncoder;
 use hyper::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE,
-    HeaderName, HeaderValue,
+    ETAG, HeaderName, HeaderValue,
 };
 use hyper::{HeaderMap, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -71,10 +71,23 @@ pub(crate) fn begin(
     headers.remove(CONTENT_LENGTH);
     // The instance would take a range to mean bytes of the uncompressed body.
     headers.remove(ACCEPT_RANGES);
+    headers.remove("content-digest");
+    weaken_etag(headers);
     Some(Box::new(Gzip {
         encoder: GzEncoder::new(Vec::new(), flate2::Compression::new(LEVEL)),
         _permit: permit,
     }))
+}
+
+/// A strong `ETag` would claim that the compressed body has the same bytes as the original one.
+fn weaken_etag(headers: &mut HeaderMap) {
+    let strong = headers
+        .get(ETAG)
+        .filter(|tag| tag.as_bytes().starts_with(b"\""));
+    let weak = strong.map(|tag| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat()));
+    if let Some(Ok(weak)) = weak {
+        set(headers, ETAG, weak);
+    }
 }
 
 /// Returns the items of a header whose values are separated by commas.

@@ -8,8 +8,6 @@
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -21,11 +19,12 @@ use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 use tribune_balancer::matcher::path;
 use tribune_balancer::matcher::url::Url;
-use tribune_balancer::proxy::router::{Dispatch, HeaderChange, now};
+use tribune_balancer::proxy::router::{Dispatch, HeaderChange};
 use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
 use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, remove_if, set};
+use super::warning_pace::WarningPace;
 use crate::backends::{Backends, Slot};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -62,7 +61,6 @@ const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The longest response body that is passed on from the authentication server, which is enough for
 /// a login page. A longer body is left out.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
-const WARNING_INTERVAL_S: u64 = 10;
 
 /// The step of a route that asks an authentication server about each request.
 pub(crate) struct ForwardAuth {
@@ -70,8 +68,7 @@ pub(crate) struct ForwardAuth {
     /// The handle to the backend through which the authentication server is reached.
     server: Arc<Slot>,
     endpoint: Endpoint,
-    /// When a failure of the server may next be logged, in seconds since the process started.
-    next_warning_s: AtomicU64,
+    warnings: WarningPace,
 }
 
 /// The values that are derived from the authentication server's URL, and sent in every request to
@@ -120,7 +117,7 @@ impl ForwardAuth {
             settings: auth.clone(),
             server,
             endpoint,
-            next_warning_s: 0.into(),
+            warnings: WarningPace::default(),
         })
     }
 
@@ -252,19 +249,10 @@ impl ForwardAuth {
         matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 
-    /// Returns true at most once per `WARNING_INTERVAL_S`, and then starts the next interval.
-    fn claim_warning(&self) -> bool {
-        let now_s = now().as_secs();
-        let postpone_if_due = |next_s: u64| (now_s >= next_s).then_some(now_s + WARNING_INTERVAL_S);
-        self.next_warning_s
-            .fetch_update(Relaxed, Relaxed, postpone_if_due)
-            .is_ok()
-    }
-
     /// Builds the 503 response for when the authentication server has not answered. Logs `reason`,
     /// unless another failure was logged recently.
     fn unavailable(&self, reason: &str) -> Refusal {
-        if self.claim_warning() {
+        if self.warnings.claim() {
             tracing::warn!(
                 server = %self.settings.server, reason,
                 "an authentication server is failing, so its routes refuse all requests"

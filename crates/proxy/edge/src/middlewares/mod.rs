@@ -11,6 +11,7 @@ pub(crate) mod headers;
 pub(crate) mod in_flight;
 pub(crate) mod owner;
 pub(crate) mod rate_limit;
+mod warning_pace;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;

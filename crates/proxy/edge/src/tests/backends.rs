@@ -197,6 +197,46 @@ async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
 }
 
 #[tokio::test]
+async fn an_instance_that_is_away_stays_in_use_when_its_middleware_changes() {
+    let block = |network| json!({ "routes_from_tags": true, "middlewares": { "vpn": { "allow": [network] } } });
+    let front = Front::start(block("127.0.0.0/8"));
+    let web = Echo::start("web").await;
+    let tags = [
+        "traefik.enable=true",
+        "traefik.http.routers.web.middlewares=vpn@file",
+    ];
+    front.register("web", &[with_agent(web.row("web", &tags))]);
+    let left = BTreeSet::from(["node".to_owned()]);
+    assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
+    front.edge.change(load(block("127.0.0.0/16")).unwrap());
+    assert_eq!(front.get("web/", "").await.status, 200);
+}
+
+#[tokio::test]
+async fn an_instance_that_returns_with_other_tags_is_no_longer_away() {
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let web = Echo::start("web").await;
+    let other = Echo::start("other").await;
+    let failing = |mut row: CheckServiceNode| {
+        row.checks.push(HealthCheck {
+            status: "critical".to_owned(),
+            output: "refused".to_owned(),
+            ..HealthCheck::default()
+        });
+        row
+    };
+    front.register("web", &[with_agent(web.row("web", &["urlprefix-/"]))]);
+    let left = BTreeSet::from(["node".to_owned()]);
+    assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
+    let rows = [
+        other.row("web", &["urlprefix-/"]),
+        web.row("web", &["urlprefix-/new"]),
+    ];
+    front.register("web", &rows.map(failing));
+    assert_eq!(front.get("a/", "").await.status, 503);
+}
+
+#[tokio::test]
 async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     let front = Front::start(json!({ "routes_from_tags": true }));
     let good = Echo::start("good").await;

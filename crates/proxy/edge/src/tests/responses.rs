@@ -161,3 +161,53 @@ async fn a_route_has_its_own_timeout_and_counts_its_responses_by_status() {
         .map(|row| (&*row.route, &*row.service, row.status, row.count));
     assert_eq!(Vec::from_iter(rows), [("routes[0]", "web", 504, 1)]);
 }
+
+#[tokio::test]
+async fn a_compressed_response_has_a_weak_etag_and_keeps_its_head_if_it_breaks_off() {
+    let (front, instance) = with_own_instance(json!({ "compress": true })).await;
+    let mut client = front.begin("GET", "a/", "accept-encoding: gzip").await;
+    let mut server = accept_request(&instance).await;
+    let start = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ntransfer-encoding: chunked\r\n\r\nbroken\r\n";
+    server.write_all(start.as_bytes()).await.unwrap();
+    let reply = Reply::read(&mut client).await;
+    assert_eq!((reply.status, reply.header("etag")), (200, Some("W/\"1\"")));
+}
+
+#[tokio::test]
+async fn the_request_for_an_error_page_has_no_header_that_a_later_step_controls() {
+    let front = Front::start(json!({
+        "middlewares": { "pages": { "error_pages": { "statuses": [503], "service": "pages" } } },
+        "routes": [{
+            "service": "web",
+            "middlewares": ["pages"],
+            "request_headers": { "remove": ["Remote-User"] },
+        }],
+    }));
+    let pages = Echo::start("pages").await;
+    let _watches = front.answer_watches(&[pages.row("pages", &[])]).await;
+    let reply = front
+        .get("a/", "remote-user: admin\naccept: text/html")
+        .await;
+    assert_eq!(reply.received("accept"), Some("text/html"));
+    assert_eq!(reply.received("remote-user"), None);
+}
+
+#[tokio::test]
+async fn a_response_stays_if_its_error_page_is_too_large() {
+    let pages = json!({ "statuses": [404], "service": "web" });
+    let (front, instance) = with_own_instance(json!({ "error_pages": pages })).await;
+    let mut client = front.begin("GET", "a/", "").await;
+    let mut servers = Vec::new();
+    for (status, name, length) in [(404, "original", 0), (200, "page", 5 << 20)] {
+        let mut server = accept_request(&instance).await;
+        let head = format!("x-instance: {name}\r\nconnection: close\r\ncontent-length: {length}");
+        let response = format!(
+            "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{}",
+            "x".repeat(length)
+        );
+        // The balancer closes the connection once the page has exceeded the limit.
+        drop(server.write_all(response.as_bytes()).await);
+        servers.push(server);
+    }
+    assert_eq!(Reply::read(&mut client).await.instance(), "original");
+}

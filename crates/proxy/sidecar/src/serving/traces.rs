@@ -192,8 +192,8 @@ impl Exchange for TracedExchange {
         self.inner.substitute(status)
     }
 
-    fn note_substituted(&self) {
-        self.inner.note_substituted();
+    fn note_substitution(&self, failure: Option<&str>) {
+        self.inner.note_substitution(failure);
     }
 
     fn encoder(

@@ -68,7 +68,7 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Overrides `load_balancer.response_timeout` for this route, for example for a slow \
            report.";
     "load_balancer.routes.request_timeout" "duration" "the load balancer's"
-        : "Overrides `load_balancer.request_timeout` for this route.";
+        : "Overrides `load_balancer.request_timeout` for this route. `\"0s\"` means no limit.";
     "load_balancer.routes.transport" "string" "none"
         : "The name of an entry in `load_balancer.transports`, which says how to call the \
            instances. The route's own timeouts take precedence.";
@@ -95,6 +95,14 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Overrides `load_balancer.routes.proxy_protocol` for this share.";
     "load_balancer.routes.split.mesh" "boolean" "the route's"
         : "Overrides `load_balancer.routes.mesh` for this share.";
+    "load_balancer.routes.split.connect_timeout" "duration" "the route's"
+        : "Overrides `load_balancer.routes.connect_timeout` for this share.";
+    "load_balancer.routes.split.response_timeout" "duration" "the route's"
+        : "Overrides `load_balancer.routes.response_timeout` for this share.";
+    "load_balancer.routes.split.request_timeout" "duration" "the route's"
+        : "Overrides `load_balancer.routes.request_timeout` for this share.";
+    "load_balancer.routes.split.transport" "string" "the route's"
+        : "Replaces the route's transport and timeouts for this share.";
     "load_balancer.routes.sticky_cookie" "string or block" "none"
         : "Keeps each client at the same instance by setting a cookie. Give the name of the \
            cookie, or a block with the following keys.";

@@ -4,10 +4,11 @@
 //! [`MatchKey`] are merged twice: `versions` merges those of one service, and `services` merges the
 //! results. At a request, `takeover` and `tls_first` say which matching routes are passed over.
 //!
-//! Invariant: a route leads only to instances whose own protections it applies. A route is passed
-//! over only together with all other routes of its service, or by the choice of its own version, so
-//! no request reaches an instance through a route that its own tags would not have chosen.
+//! Invariant: a route leads only to instances whose own protections it applies. A protected route
+//! is passed over only together with all other routes of its service, or by the choice of its own
+//! version. So no request reaches an instance around the protections in its own tags.
 
+pub(super) mod backends;
 mod protections;
 mod services;
 mod takeover;
@@ -21,7 +22,7 @@ pub(super) use self::services::merge_services;
 pub(super) use self::takeover::find;
 pub(super) use self::tls_first::{TlsFirst, prefer_tls_routers};
 pub(super) use self::versions::{VersionRoutes, merge_versions};
-use crate::model::{Action, Condition, Priority, Route, Split, Transport};
+use crate::model::{Action, BackendKey, Condition, Priority, Route, Split, Step, Transport};
 
 /// Everything that decides which requests a route gets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,7 +61,7 @@ pub(crate) struct Standing {
 impl Candidate {
     pub fn new(route: Route) -> Candidate {
         Candidate {
-            definition: fingerprint(&(&route.steps, &route.tls)),
+            definition: definition_of(&route),
             route,
             standing: Standing::default(),
         }
@@ -81,6 +82,20 @@ impl Candidate {
         let more_splits = others.iter().flat_map(|other| splits(&other.route));
         add_splits(&mut self.route, more_splits.cloned().collect());
     }
+}
+
+fn definition_of(route: &Route) -> u64 {
+    let mut steps = route.steps.clone();
+    for step in &mut steps {
+        // Equal tags of two services name the same Traefik service, but each has its own backend.
+        if let Step::ErrorPages(pages) = step {
+            pages.backend = BackendKey {
+                subset: pages.backend.subset.clone(),
+                ..BackendKey::default()
+            };
+        }
+    }
+    fingerprint(&(steps, &route.tls))
 }
 
 /// Returns the backends of a route with their shares. The list is empty unless the route forwards.

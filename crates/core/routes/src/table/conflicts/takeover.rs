@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use tribune_balancer_core::matcher::host;
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 
-use super::protections::restricts_like;
+use super::protections::{Protections, restricts_like};
+use super::tls_first::is_plain_router;
 use crate::model::{Condition, Request};
 use crate::table::{Entry, Index};
 
@@ -18,55 +19,89 @@ pub(in crate::table) fn find<'a>(
     request: &Request<'_>,
     matches: impl Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
-    let competes = |entry: &Entry| matches(entry) && is_chosen(entry, request);
-    let first = index.find(request.host, request.path, competes)?;
-    if can_serve(first) {
+    let first = index.find(request.host, request.path, &matches)?;
+    let may_yield = request.is_tls && first.standing.tls_first.is_some();
+    if can_serve(first) && !may_yield {
         return Some(first);
     }
-    find_replacement(index, request, &matches)
-}
-
-/// False if the route's version prefers one of its routers with `tls` for this request.
-fn is_chosen(entry: &Entry, request: &Request<'_>) -> bool {
-    let tls_first = entry.standing.tls_first.as_ref();
-    tls_first.is_none_or(|version| version.chooses(&entry.route, request))
+    find_among_all(index, request, &matches)
 }
 
 #[cold]
-fn find_replacement<'a>(
+fn find_among_all<'a>(
     index: &'a Index,
     request: &Request<'_>,
     matches: &dyn Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
-    let mut matching = index.find_all(request.host, request.path, matches);
-    // If a route names this listener, an unknown name must stand for another balancer's listener.
-    let names_listener = |entry: &&Arc<Entry>| !entry.route.listeners.is_empty();
-    if matching.iter().any(names_listener) {
-        matching.retain(|entry| !entry.standing.is_unplaced);
-    }
-
-    let competing = matching
-        .iter()
-        .copied()
-        .filter(|entry| is_chosen(entry, request));
-    let first = competing.clone().next()?;
-    let Some(next) = competing.clone().find(|entry| can_serve(entry)) else {
+    let matching = without_other_listeners(&index.find_all(request.host, request.path, matches));
+    let competing = without_plain_http_routers(&matching, request);
+    let first = competing.first().copied()?;
+    let Some(next) = competing.iter().copied().find(|entry| can_serve(entry)) else {
         return Some(first);
     };
 
     // The best route of each service that would lose the request to `next`.
     let mut passed_over = SortedMap::new();
-    for entry in competing.take_while(|entry| !can_serve(entry)) {
+    for entry in competing.iter().take_while(|entry| !can_serve(entry)) {
+        let is_for_other_listener = entry.standing.is_unplaced && names_listener(next);
         for service in declarers(entry) {
-            passed_over.entry(service).or_insert(&entry.route);
+            if leads_to(next, service) {
+                return Some(first);
+            }
+            if !is_for_other_listener {
+                passed_over.entry(service).or_insert(&entry.route);
+            }
         }
     }
     let may_take_over = passed_over.iter().all(|(service, route)| {
         let stays_protected = restricts_like(&next.route, route)
             || is_same_rule(&next.route.condition, &route.condition, request.host);
-        stays_protected && !leads_to(next, service) && is_replaced(service, &matching, request.host)
+        stays_protected && is_replaced(service, &matching, request.host)
     });
     Some(if may_take_over { next } else { first })
+}
+
+/// If a service names this listener in one route, then an unknown name in another of its routes
+/// must stand for another balancer's listener.
+fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry>> {
+    let placed = matching.iter().filter(|entry| names_listener(entry));
+    let placed_services: SortedSet<&str> = placed.flat_map(|entry| declarers(entry)).collect();
+    let is_for_other_listener = |entry: &Entry| {
+        entry.standing.is_unplaced
+            && declarers(entry).all(|service| placed_services.contains(service))
+    };
+    let all = matching.iter().copied();
+    all.filter(|entry| !is_for_other_listener(entry)).collect()
+}
+
+/// Leaves out the routers that yield an HTTPS request to their version's router with `tls`. On its
+/// way there, the request also passes other unprotected routers without `tls`.
+fn without_plain_http_routers<'a>(
+    matching: &[&'a Arc<Entry>],
+    request: &Request<'_>,
+) -> Vec<&'a Arc<Entry>> {
+    let mut competing = Vec::new();
+    let mut first_yielding = None;
+    for &entry in matching {
+        let route = &entry.route;
+        let tls_first = entry.standing.tls_first.as_ref();
+        if tls_first.is_some_and(|version| !version.chooses(route, request)) {
+            if can_serve(entry) {
+                first_yielding.get_or_insert(route.priority);
+            }
+            continue;
+        }
+        let is_on_way_to_tls = first_yielding.is_some_and(|priority| priority < route.priority);
+        let is_open = Protections::of(route).is_empty() && !route.is_closed();
+        if !(is_on_way_to_tls && is_plain_router(route) && is_open) {
+            competing.push(entry);
+        }
+    }
+    competing
+}
+
+fn names_listener(entry: &Entry) -> bool {
+    !entry.route.listeners.is_empty()
 }
 
 /// True if another service has a working route with the same rule as one of this service's routes.

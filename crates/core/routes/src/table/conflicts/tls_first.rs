@@ -11,10 +11,11 @@ use tribune_sorted::SortedSet;
 
 use super::Candidate;
 use super::protections::{Protections, fingerprint, restricts_like};
-use crate::model::{Effect, Origin, Problem, Request, Route, Transport, Warning};
+use crate::model::{Effect, Origin, Problem, Request, Route, Step, Transport, Warning};
 use crate::settings::Settings;
+use crate::table::hosts::Hosts;
 
-/// The HTTP routes of a version in which a router without `tls` outranks one with it.
+/// A version's HTTP routes for the hosts at which a router without `tls` outranks one with it.
 #[derive(Clone, Debug)]
 pub(crate) struct TlsFirst {
     /// Versions that always make the same choice have the same id.
@@ -32,40 +33,62 @@ struct OwnRoute {
 }
 
 /// Warns about each router of a version that outranks a router with `tls` without having `tls`
-/// itself. If there is one, this gives all routers without `tls` a `TlsFirst`, and returns true.
+/// itself. The routers without `tls` for the hosts concerned get a `TlsFirst`. Returns true if
+/// there are any.
 pub(in crate::table) fn prefer_tls_routers(
     routes: &mut [Candidate],
     settings: &Settings,
     warnings: &mut SortedSet<Warning>,
 ) -> bool {
-    let all = || routes.iter().map(|candidate| &candidate.route);
-    let tls_routers: Vec<&Route> = all().filter(|route| is_tls_router(route)).collect();
-    let mut is_needed = false;
-    for plain in all().filter(|route| may_be_for_http(route, settings)) {
-        if tls_routers.iter().any(|secure| may_hide(plain, secure)) {
-            is_needed = true;
-            warnings.insert(plain.warning(Problem::HidesTlsRouter, Effect::Served));
-        }
-    }
-    if !is_needed {
+    let contested = contested_hosts(routes, settings, warnings);
+    if contested.is_empty() {
         return false;
     }
-
-    let tls_first = TlsFirst::new(routes, settings);
+    let is_concerned =
+        |route: &Route| !route.transport.is_tcp() && Hosts::of(route).overlap(&contested);
+    let concerned = routes.iter().filter(|own| is_concerned(&own.route));
+    let tls_first = TlsFirst::new(concerned.collect(), settings);
     for candidate in routes {
-        if is_plain_router(&candidate.route) {
+        if is_plain_router(&candidate.route) && is_concerned(&candidate.route) {
             candidate.standing.tls_first = Some(tls_first.clone());
         }
     }
     true
 }
 
+/// Returns the hosts for which a router without `tls` outranks one with it.
+fn contested_hosts(
+    routes: &[Candidate],
+    settings: &Settings,
+    warnings: &mut SortedSet<Warning>,
+) -> Hosts {
+    let all = || routes.iter().map(|candidate| &candidate.route);
+    let tls_routers: Vec<(&Route, Hosts)> = all()
+        .filter(|route| is_tls_router(route))
+        .map(|route| (route, Hosts::of(route)))
+        .collect();
+    let mut contested = Hosts::none();
+    if tls_routers.is_empty() {
+        return contested;
+    }
+    for plain in all().filter(|route| may_be_for_http(route, settings)) {
+        let plain_hosts = Hosts::of(plain);
+        let mut is_hiding = false;
+        for (secure, secure_hosts) in &tls_routers {
+            if plain.priority < secure.priority && plain_hosts.overlap(secure_hosts) {
+                contested.add(&plain_hosts.in_common_with(secure_hosts));
+                is_hiding = true;
+            }
+        }
+        if is_hiding {
+            warnings.insert(plain.warning(Problem::HidesTlsRouter, Effect::Served));
+        }
+    }
+    contested
+}
+
 impl TlsFirst {
-    fn new(candidates: &[Candidate], settings: &Settings) -> TlsFirst {
-        let mut candidates: Vec<&Candidate> = candidates
-            .iter()
-            .filter(|candidate| !candidate.route.transport.is_tcp())
-            .collect();
+    fn new(mut candidates: Vec<&Candidate>, settings: &Settings) -> TlsFirst {
         candidates.order_by(|one, other| one.route.rank().cmp(&other.route.rank()));
 
         let mut routes = Vec::new();
@@ -76,7 +99,13 @@ impl TlsFirst {
                 may_be_for_http: may_be_for_http(&candidate.route, settings),
                 is_unplaced: candidate.standing.is_unplaced,
             };
-            let state = [own.may_be_for_http, own.is_unplaced, own.route.is_closed()];
+            let is_open_path = is_open_path(&own.route);
+            let state = [
+                own.may_be_for_http,
+                own.is_unplaced,
+                own.route.is_closed(),
+                is_open_path,
+            ];
             let protections = Protections::of(&own.route);
             prints.push(fingerprint(&(candidate.key(), protections, state)));
             routes.push(own);
@@ -118,9 +147,18 @@ impl TlsFirst {
         if !matching.first()?.may_be_for_http {
             return None;
         }
-        let mut routes = matching.iter().map(|own| &own.route);
+        let routes = matching.iter().map(|own| &own.route);
         let secure = routes.clone().find(|route| is_tls_router(route))?;
-        routes.find(|route| is_tls_router(route) || restricts_more(route, secure))
+        for route in routes {
+            if is_tls_router(route) || restricts_more(route, secure) {
+                return Some(route);
+            }
+            // A path that the version leaves open is exempt from the restrictions below it.
+            if is_open_path(route) {
+                break;
+            }
+        }
+        Some(secure)
     }
 }
 
@@ -143,6 +181,12 @@ fn restricts_more(plain: &Route, secure: &Route) -> bool {
     has_own_restriction && restricts_like(plain, secure)
 }
 
+/// True if a route serves only the paths that it names, and serves them to everyone.
+fn is_open_path(route: &Route) -> bool {
+    let is_open = !route.steps.iter().any(Step::restricts_access);
+    route.condition.is_bound_to_paths() && is_open && !route.has_redirect_to_https()
+}
+
 /// A router that names only listeners for HTTPS is clearly meant for them.
 fn may_be_for_http(route: &Route, settings: &Settings) -> bool {
     let is_on = |has_tls: bool| {
@@ -154,21 +198,7 @@ fn may_be_for_http(route: &Route, settings: &Settings) -> bool {
     is_plain_router(route) && !route.is_closed() && is_on_both
 }
 
-/// True if `plain` has the higher priority, and the two routers may have a host in common.
-fn may_hide(plain: &Route, secure: &Route) -> bool {
-    if plain.priority >= secure.priority {
-        return false;
-    }
-    match (
-        plain.condition.exact_hosts(),
-        secure.condition.exact_hosts(),
-    ) {
-        (Some(hosts), Some(others)) => hosts.iter().any(|host| others.contains(host)),
-        _ => true,
-    }
-}
-
-fn is_plain_router(route: &Route) -> bool {
+pub(super) fn is_plain_router(route: &Route) -> bool {
     route.transport == Transport::HttpOrHttps && matches!(route.origin, Origin::Traefik { .. })
 }
 

@@ -120,7 +120,8 @@ fn merge_key(
             continue;
         };
 
-        let protections = Protections::of_all(own.iter().map(|candidate| &candidate.route));
+        let own_route = with_all_protections(own)?;
+        let protections = Protections::of(&own_route);
         if age > 0 && !protections.fit_into(&merged.route) {
             warnings.insert(first.warning(Problem::IncompatibleProtections, Effect::Dropped));
             continue;
@@ -144,6 +145,18 @@ fn leader_among(own: &[Candidate]) -> Option<&Candidate> {
         matches!(route.origin, Origin::Fabio { .. }) && !splits(route).is_empty()
     };
     own.iter().find(is_fabio_backend).or(own.first())
+}
+
+/// Returns a version's leading route, with those protections of its equal routes that fit.
+fn with_all_protections(own: &[Candidate]) -> Option<Route> {
+    let mut route = leader_among(own)?.route.clone();
+    for other in own {
+        let protections = Protections::of(&other.route);
+        if protections.fit_into(&route) {
+            protections.add_to(&mut route);
+        }
+    }
+    Some(route)
 }
 
 /// True if a route adds its instances to those of `leader`. Fabio's routes always form a pool. A

@@ -359,7 +359,7 @@ fn complete(
     // It is read only so that it does not count as an unknown option.
     options.text("tls.certresolver")?;
     let tls_options = options.text("tls.options")?.map(name_and_provider);
-    if matches!(route.transport, Transport::Https | Transport::TlsTerminated) {
+    if route.transport.terminates_tls() {
         let name = tls_options.map_or("default", |(name, _provider)| name);
         let demands = match reader.settings.tls_options.get(name) {
             Some(demands) => *demands,

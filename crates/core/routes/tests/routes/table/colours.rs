@@ -262,14 +262,14 @@ fn a_shared_router_has_the_protections_of_each_of_its_services() {
 }
 
 #[test]
-fn a_path_below_a_login_is_open_over_https_only_if_its_router_is_meant_for_https() {
+fn a_path_below_a_login_is_open_over_https_unless_its_router_only_redirects() {
     let site = [ROOT, "root.tls=true", ADMIN, "admin.middlewares=login"];
     let hook = "hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)";
     for (option, needs_login) in [
         ("hook.tls=true", false),
         ("hook.entrypoints=websecure", false),
         ("hook.middlewares=https", true),
-        ("hook.tls=false", true),
+        ("hook.tls=false", false),
     ] {
         let mut table = table(json!({}));
         set(
@@ -382,4 +382,67 @@ fn a_new_root_of_a_failing_colour_blocks_no_shared_route() {
         ["/", "/admin"].map(|path| destination(&table, "a", path)),
         ["green", "blue"]
     );
+}
+
+#[test]
+fn a_router_for_this_listener_opens_no_path_that_another_service_keeps_on_an_unknown_one() {
+    let mut table = table(json!({}));
+    set(
+        &mut table,
+        "shop",
+        true,
+        &[ROOT, ADMIN, "admin.entrypoints=internal"],
+    );
+    let other = [
+        "all.rule=PathPrefix(`/`)",
+        "all.priority=1",
+        "all.entrypoints=web",
+    ];
+    for is_healthy in [true, false] {
+        set(&mut table, "other", is_healthy, &other);
+        assert_eq!(destination(&table, "a", "/admin"), "closed");
+    }
+}
+
+#[test]
+fn sharing_a_router_does_not_move_it_ahead_of_one_with_the_same_priority() {
+    let root = [ROOT, "root.priority=5"];
+    let admin = [ADMIN, "admin.priority=5", "admin.middlewares=login"];
+    let mut table = table(json!({}));
+    set(&mut table, "green", true, &[&root[..], &admin].concat());
+    set(&mut table, "blue", true, &root);
+    assert!(https_needs_login(&table, "/admin"));
+}
+
+#[test]
+fn an_open_router_of_another_service_takes_no_request_on_its_way_to_a_tls_router() {
+    let shop = [ROOT, "root.tls=true", WIDER, "plain.middlewares=https"];
+    let mut table = table(json!({}));
+    set(&mut table, "shop", true, &shop);
+    for is_healthy in [true, false] {
+        set(
+            &mut table,
+            "other",
+            is_healthy,
+            &["all.rule=PathPrefix(`/`)"],
+        );
+        let route = &table.lookup(&https("/")).unwrap().entry.route;
+        assert_eq!(route.origin.service(), Some("shop"));
+    }
+}
+
+#[test]
+fn colours_share_their_routers_although_one_has_another_host() {
+    let both = [ROOT, "root.tls=true", WIDER, "api.rule=Host(`api`)"];
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &both);
+    set(
+        &mut table,
+        "green",
+        true,
+        &[&both[..], &["new.rule=Host(`new`)"]].concat(),
+    );
+    for host in ["a", "api"] {
+        assert_eq!(destination(&table, host, "/"), "blue green");
+    }
 }

@@ -1,6 +1,7 @@
 //! Builds tables from settings and tags, as the agent does.
 
 mod colours;
+mod deployments;
 mod faults;
 mod health;
 mod memory;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tribune_routes::model::{NoHeaders, Request};
 use tribune_routes::settings::Settings;
-use tribune_routes::table::{Changes, Registration, Table};
+use tribune_routes::table::{Changes, Health, Registration, Table};
 
 /// With listeners for HTTP, HTTPS and TCP, and with routes from tags.
 fn settings(extra: Value) -> Arc<Settings> {
@@ -57,9 +58,17 @@ pub fn register_with_health(
         .map(|((tags, is_healthy), index)| Registration {
             tags,
             index,
-            is_healthy: *is_healthy,
+            health: health(*is_healthy),
         });
     table.set_service(service, &Vec::from_iter(instances))
+}
+
+pub fn health(is_healthy: bool) -> Health {
+    if is_healthy {
+        Health::Passing
+    } else {
+        Health::Failing
+    }
 }
 
 fn strings(tags: &[&str]) -> Vec<String> {

@@ -159,12 +159,13 @@ fn offer_of(all: &[Instance], service: &'static str, priority: usize) -> Option<
     let mut protections = Vec::new();
     let mut members = Vec::new();
     for id in declaring().filter(|id| !declared(*id).any(is_bad)) {
-        let wanted = || declared(id).flat_map(|router| router.protections.iter().copied());
-        let adds_login = wanted().any(|name| is_login(&name) && !protections.contains(&name));
-        if adds_login && protections.iter().any(is_login) {
+        let mut wanted = Vec::new();
+        for router in declared(id) {
+            add_unless_second_login(&mut wanted, &router.protections);
+        }
+        if !add_unless_second_login(&mut protections, &wanted) {
             continue;
         }
-        add_missing(&mut protections, wanted());
         members.push(id);
     }
 
@@ -245,6 +246,17 @@ fn uniform_protections(instance: &Instance) -> Option<&[&'static str]> {
     let first = &instance.routers[0].protections;
     let is_alike = |router: &Router| router.protections == *first && !is_bad(router);
     instance.routers.iter().all(is_alike).then_some(first)
+}
+
+fn add_unless_second_login(names: &mut Vec<&'static str>, more: &[&'static str]) -> bool {
+    let adds_login = more
+        .iter()
+        .any(|name| is_login(name) && !names.contains(name));
+    let fits = !(adds_login && names.iter().any(is_login));
+    if fits {
+        add_missing(names, more.iter().copied());
+    }
+    fits
 }
 
 fn add_missing(names: &mut Vec<&'static str>, more: impl Iterator<Item = &'static str>) {

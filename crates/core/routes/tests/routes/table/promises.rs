@@ -11,7 +11,7 @@ use tribune_routes::model::{Request, Step};
 use tribune_routes::table::{Registration, Table};
 
 use super::naive::{self, Instance, Outcome, Router};
-use super::{request, table};
+use super::{health, request, table};
 
 const SERVICES: [&str; 3] = ["blue", "green", "site"];
 const PATHS: [&str; 3] = ["/", "/admin", "/admin/hook"];
@@ -99,7 +99,7 @@ fn table_of(all: &[Instance]) -> Table {
             .map(|((instance, tags), index)| Registration {
                 tags,
                 index,
-                is_healthy: instance.is_healthy,
+                health: health(instance.is_healthy),
             })
             .collect();
         table.set_service(service, &own);

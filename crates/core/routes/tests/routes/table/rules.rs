@@ -722,3 +722,21 @@ fn the_option_sticky_without_a_value_does_not_disable_its_route() {
     register(&mut table, "web", &[&[ENABLE, RULE, sticky]]);
     assert_eq!(destination(&table, "a", "/"), "web");
 }
+
+#[test]
+fn the_handshake_refuses_tls_1_2_only_if_every_route_for_the_host_does() {
+    let strict =
+        json!({"host": "a.test", "path": "/pay", "service": "w", "tls_min_version": "1.3"});
+    for (host, is_refused) in [("b.test", true), ("*.test", false), ("", false)] {
+        let other = json!({"host": host, "path": "/public", "service": "w"});
+        let table = table(json!({"routes": [strict, other]}));
+        assert_eq!(table.needs_tls13("a.test"), is_refused, "{host}");
+    }
+}
+
+#[test]
+fn the_default_tls_options_apply_to_a_router_without_tls() {
+    let mut table = table(json!({"tls_options": {"default": {"min_version": "1.3"}}}));
+    register(&mut table, "web", &[&[ENABLE, RULE]]);
+    assert!(table.needs_tls13("a"));
+}

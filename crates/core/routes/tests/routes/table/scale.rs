@@ -87,8 +87,12 @@ fn a_route_collects_a_limited_number_of_protections_from_its_instances() {
     let mut table = table(json!({}));
     register(&mut table, "web", &instances);
     let route = &table.lookup(&request("a", "/")).unwrap().entry.route;
+    let is_reached = |tag: &&String| {
+        let own = table.declared_backends("web", std::slice::from_ref(*tag));
+        route.action.backends().any(|key| own.contains(key))
+    };
     assert_eq!(
-        (route.steps.len(), route.action.backends().count()),
+        (route.steps.len(), tags.iter().filter(is_reached).count()),
         (64, 64)
     );
     let mut problems = table.warnings().iter().map(|warning| &warning.problem);

@@ -9,7 +9,7 @@ use tribune_routes::model::{
     Action, Connection, Forward, HeaderAction, HeaderEdit, HostHeader, InstanceProtocol, Redirect,
     Request, Rewrite, Route, Step, Transport,
 };
-use tribune_routes::table::{Registration, Table};
+use tribune_routes::table::{Health, Registration, Table};
 
 #[derive(Default)]
 struct TagSet<'a> {
@@ -132,7 +132,7 @@ impl TagSet<'_> {
             |((position, (_, tags)), index)| Registration {
                 tags,
                 index,
-                is_healthy: !self.critical.contains(&position),
+                health: crate::table::health(!self.critical.contains(&position)),
             },
         )
     }
@@ -228,7 +228,7 @@ impl TagSet<'_> {
         let own = self.registrations(&key.service).zip(1..);
         let declares = |tags: &[String]| table.declared_backends(&key.service, tags).contains(key);
         let chosen = own
-            .filter(|(own, _)| own.is_healthy && declares(own.tags))
+            .filter(|(own, _)| own.health == Health::Passing && declares(own.tags))
             .map(|(_, count)| count);
         let number = match Vec::from_iter(chosen).as_slice() {
             [1] => String::new(),

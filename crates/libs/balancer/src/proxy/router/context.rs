@@ -59,13 +59,13 @@ impl RequestContext<'_> {
 
     /// Sends an additional request without a body to `backend`, on behalf of the code that is
     /// routing a client's request. An example is a call to an authentication service. If the
-    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
+    /// response's body exceeds `body_bytes_max`, the response is returned without a body.
     async fn call(
         &self,
         backend: &Backend,
         mut head: Parts,
         body_bytes_max: usize,
-    ) -> Result<Response<Bytes>, Refusal> {
+    ) -> Result<Response<Option<Bytes>>, Refusal> {
         let wants_http2 = backend.is_http2 || is_grpc_call(&head);
         let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, *self)?;
         let (rules_and_pools, mut route) =
@@ -105,21 +105,23 @@ impl RequestContext<'_> {
         if is_too_long {
             response_head.headers.remove(CONTENT_ENCODING);
         }
-        Ok(Response::from_parts(
-            response_head,
-            whole_body.unwrap_or_default(),
-        ))
+        Ok(Response::from_parts(response_head, whole_body))
     }
 
-    /// Fetches the page that replaces a response with these `original` headers. Returns `None` if
-    /// the page does not arrive in time.
+    /// Fetches the page that replaces a response with these `original` headers. An error says why
+    /// there is no page.
     pub async fn fetch_substitute(
         &self,
         substitute: Substitute,
         original: &HeaderMap,
-    ) -> Option<Reply> {
+    ) -> Result<Reply, String> {
         let call = self.call(&substitute.backend, substitute.head, SUBSTITUTE_BYTES_MAX);
-        let mut page = timeout(SUBSTITUTE_TIME_MAX, call).await.ok()?.ok()?;
+        let (head, body) = match timeout(SUBSTITUTE_TIME_MAX, call).await {
+            Ok(Ok(response)) => response.into_parts(),
+            Ok(Err(refusal)) => return Err(refusal.text().to_owned()),
+            Err(_elapsed) => return Err("the page did not arrive in time".to_owned()),
+        };
+        let mut page = Response::from_parts(head, body.ok_or("the page is too large")?);
         *page.status_mut() = substitute.status;
         // Without these headers, a client would not know how to log in, or when to try again.
         for name in [WWW_AUTHENTICATE, RETRY_AFTER] {
@@ -127,7 +129,7 @@ impl RequestContext<'_> {
                 page.headers_mut().append(&name, value.clone());
             }
         }
-        Some(Reply::new(page))
+        Ok(Reply::new(page))
     }
 }
 
@@ -138,6 +140,9 @@ impl RequestSender for RequestContext<'_> {
         head: Parts,
         body_bytes_max: usize,
     ) -> AdditionalResponse<'a> {
-        Box::pin(self.call(backend, head, body_bytes_max))
+        Box::pin(async move {
+            let response = self.call(backend, head, body_bytes_max).await?;
+            Ok(response.map(Option::unwrap_or_default))
+        })
     }
 }

@@ -27,8 +27,9 @@ pub trait Exchange {
         None
     }
 
-    /// Called if that page has arrived. Otherwise the client gets the original response.
-    fn note_substituted(&self) {}
+    /// Called once that page has been fetched. After a failure, the client gets the original
+    /// response.
+    fn note_substitution(&self, _failure: Option<&str>) {}
 
     /// Called after `answer`, if the response has a body from an instance. `body_bytes` is the
     /// body's length, if that is known. An observer that returns an encoder must make the headers
