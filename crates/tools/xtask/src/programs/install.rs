@@ -72,9 +72,10 @@ pub fn from_debian(list: &Path) -> Result<PathBuf> {
         {
             let (package, release) = line.split_once('/').context("expected PACKAGE/RELEASE")?;
             output(apt(release)?.args(["update", "--error-on=any"]))?;
+            // Without the release, apt would ask for the version that this machine has installed.
             output(
                 apt(release)?
-                    .args(["download", package])
+                    .args(["download", line])
                     .current_dir(directory),
             )?;
             let extract = format!("dpkg --extract {package}_*.deb .");
