@@ -1,4 +1,4 @@
-//! The errors of cloud auto-join, which asks a cloud's API for the addresses of agents to join.
+//! The errors of the calls to a cloud's API, for cloud auto-join and for TXT records.
 //! No error message contains a secret.
 
 use std::error::Error;
@@ -13,7 +13,7 @@ use tribune_kubernetes::KubernetesError;
 use crate::call::PAGES_MAX;
 use crate::refusal::Refusal;
 
-/// Why a search of a cloud has found no address.
+/// Why a search of a cloud has found no address, or why a TXT record was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum CloudError {
     #[error(transparent)]
@@ -39,6 +39,8 @@ pub enum CloudError {
     /// may silently omit from a list whatever the caller is not allowed to read.
     #[error("no network interface matches: check its tags and the permission {permission}")]
     NoInterface { permission: &'static str },
+    #[error("the credentials give access to no public zone that contains {0}")]
+    NoZone(String),
     /// Adds to another error where the credentials came from, such as the path of a key file.
     #[error("with {origin}: {cause}")]
     WithCredentials {
@@ -112,6 +114,10 @@ pub enum SettingsError {
     NotACertificate { path: PathBuf },
     #[error("{path:?} is not a JSON key file")]
     NotAKeyFile { path: PathBuf },
+    #[error("{path:?} must contain only the API token")]
+    NotATokenFile { path: PathBuf },
+    #[error("{path:?} needs a [default] section with aws_access_key_id and aws_secret_access_key")]
+    NotAnAwsKeyFile { path: PathBuf },
     #[error("credentials of the type {0:?} are not supported: use a service account")]
     UnsupportedKeyFile(String),
     #[error("{0} in the credentials is not supported: use a token from a file or a URL")]
@@ -160,6 +166,10 @@ pub enum CallError {
     NoRegion,
     #[error("the response contains no keys")]
     NoKeys,
+    #[error("the response does not identify the change")]
+    NoChangeId,
+    #[error("the change is still pending after several minutes")]
+    StillPending,
     #[error("the next page is on another host, which must not get the token")]
     ForeignNextPage,
 }

@@ -1,7 +1,8 @@
-//! Cloud auto-join: asks a cloud's API for the addresses of agents. See ADR 32.
+//! Calls the APIs of clouds: for the addresses of agents to join (ADR 32), and to publish the TXT
+//! records with which a load balancer proves control of a domain (ADR 47).
 //!
-//! Invariants: this crate only reads from a cloud, and no error contains a secret. No credentials
-//! are kept between two searches, so rotating them needs no restart.
+//! Invariants: this crate writes nothing to a cloud but those records, and no error contains a
+//! secret. No credentials are kept between two calls, so rotating them needs no restart.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -9,6 +10,7 @@ mod addresses;
 mod aws;
 mod azure;
 mod call;
+mod cloudflare;
 mod environment;
 mod error;
 mod gce;
@@ -22,6 +24,7 @@ mod oauth;
 mod pods;
 mod refusal;
 mod settings;
+mod txt_records;
 mod xml;
 
 use std::pin::Pin;
@@ -29,10 +32,14 @@ use std::pin::Pin;
 use tribune_config::{CloudJoin, Provider};
 
 pub use self::addresses::Addresses;
+pub use self::aws::{change_route53, check_route53};
+pub use self::cloudflare::{change_cloudflare, check_cloudflare};
 use self::environment::Environment;
 pub use self::error::{CallError, CloudError, SettingsError};
+pub use self::gce::{change_cloud_dns, check_cloud_dns};
 pub use self::log::SearchLog;
 pub use self::refusal::Refusal;
+pub use self::txt_records::{TxtAction, TxtChange};
 
 /// Searches a cloud for the addresses of the agents that one `retry_join` entry describes. Pass the
 /// same `log` to every search for that entry, so that each message is logged only once.

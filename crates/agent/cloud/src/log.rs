@@ -18,6 +18,8 @@ const WARNINGS_MAX: usize = 100;
 pub struct SearchLog {
     /// The `retry_join` entry, with its secrets hidden.
     entry: String,
+    /// Who ignores a setting, as the subject of the warning about it.
+    subject: &'static str,
     /// The region, project, subscription or namespace that was searched most recently.
     pub(crate) location: Option<String>,
     /// The warnings that have already been logged.
@@ -28,8 +30,18 @@ pub struct SearchLog {
 
 impl SearchLog {
     pub fn new(join: &CloudJoin) -> SearchLog {
+        SearchLog::with_subject(join.to_string(), "the search for agents")
+    }
+
+    /// Creates a log for the warnings that arise while a DNS provider looks for its credentials.
+    pub(crate) fn for_dns_provider(provider: &str) -> SearchLog {
+        SearchLog::with_subject(provider.to_owned(), "the DNS provider")
+    }
+
+    fn with_subject(entry: String, subject: &'static str) -> SearchLog {
         SearchLog {
-            entry: join.to_string(),
+            entry,
+            subject,
             location: None,
             warnings: BTreeSet::new(),
             kubeconfig: KubeconfigLog::default(),
@@ -61,7 +73,7 @@ impl SearchLog {
     }
 
     pub(crate) fn ignore(&mut self, setting: impl Display, reason: impl Display) {
-        self.warn(format!("the search for agents ignores {setting}: {reason}"));
+        self.warn(format!("{} ignores {setting}: {reason}", self.subject));
     }
 
     /// Warns about each unsupported variable that is set to anything but `false`. The warning shows

@@ -14,7 +14,8 @@ use crate::xml;
 const SECRET_BYTES_MIN: usize = 6;
 /// Substrings of the error codes that mean throttling. The last two match Google's codes
 /// `rateLimitExceeded` and `userRateLimitExceeded`.
-const THROTTLING_CODES: [&str; 4] = [
+const THROTTLING_CODES: [&str; 5] = [
+    "PriorRequestNotComplete",
     "RequestLimitExceeded",
     "Throttling",
     "rateLimitExceeded",
@@ -85,7 +86,7 @@ fn read_reason(body: &str) -> String {
     first_lines.join(": ")
 }
 
-/// The union of the fields in the JSON error responses of AWS, Azure, Google and OAuth 2.0.
+/// The union of the fields in the JSON error responses of the clouds and of OAuth 2.0.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct JsonError {
@@ -95,6 +96,14 @@ struct JsonError {
     #[serde(rename = "__type")]
     aws_code: Option<String>,
     /// The message of an AWS error. AWS also spells this key `Message`, which is accepted too.
+    message: Option<String>,
+    /// Cloudflare returns a list of errors.
+    errors: Vec<ListedError>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListedError {
     message: Option<String>,
 }
 
@@ -129,12 +138,14 @@ impl JsonError {
             Some(ErrorField::Details { message, .. }) => (None, message),
             None => (None, None),
         };
+        let first_listed = self.errors.into_iter().next();
         vec![
             code,
             self.aws_code,
             nested_message,
             self.error_description,
             self.message,
+            first_listed.and_then(|error| error.message),
         ]
     }
 }

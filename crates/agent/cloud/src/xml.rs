@@ -1,4 +1,4 @@
-//! Finds elements in the XML responses of AWS EC2 and STS, ignoring XML namespaces.
+//! Finds elements in the XML responses of AWS, ignoring XML namespaces.
 
 use roxmltree::{Document, Node};
 
@@ -31,6 +31,13 @@ pub(crate) fn texts(start: Node<'_, '_>, path: &[&str]) -> Vec<String> {
         .filter_map(Node::text)
         .map(|text| text.trim().to_owned())
         .collect()
+}
+
+/// Escapes a string for use as the text of an element.
+pub(crate) fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 /// The text of the first element with this name, at any depth.

@@ -13,6 +13,7 @@ use tribune_acme::{
     Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Reporter, Store,
 };
 use tribune_base::task::boxed;
+use tribune_dns_challenge::Providers;
 use tribune_edge::Edge;
 use tribune_routes::settings::Settings;
 
@@ -64,7 +65,13 @@ impl CertificateWork {
             routing_reporter: None,
             tasks: JoinSet::new(),
         };
-        *acme.lock() = Acme::start(settings, store.clone(), cluster.clone(), data_dir)?;
+        *acme.lock() = Acme::start(
+            settings,
+            store.clone(),
+            cluster.clone(),
+            Arc::new(Providers),
+            data_dir,
+        )?;
         if settings.tls.acme.is_some() {
             work.tasks.spawn(boxed(follow_names(
                 edge.clone(),
@@ -131,6 +138,18 @@ impl SharedAcme {
     }
 }
 
+/// Checks that the `acme` block and its files can be used, without starting a client.
+pub(crate) fn check_acme(settings: &Settings) -> Result<(), AcmeError> {
+    Acme::check(settings)?;
+    for block in settings.tls.acme.iter().flat_map(|acme| &acme.dns) {
+        Providers::check(block).map_err(|error| AcmeError::Setting {
+            key: "dns",
+            reason: format!("for {}: {error}", block.domains.join(", ")),
+        })?;
+    }
+    Ok(())
+}
+
 /// Keeps the ACME client informed of the hosts that need a certificate, once the catalog is read.
 async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
     let _ = progress
@@ -145,23 +164,27 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
     while changes.changed().await.is_ok() {
         let mut names_to_order = BTreeSet::new();
         let mut without_certificate = BTreeSet::new();
-        for host in edge.table().tls_hosts() {
-            if host.wants_acme {
+        let table = edge.table();
+        let acme_settings = table.settings().tls.acme.as_ref();
+        let wildcards = acme_settings.map_or(&[][..], |acme| &acme.wildcards);
+        for host in table.tls_hosts() {
+            if host.wants_acme || wildcards.contains(&host.name) {
                 names_to_order.insert(host.name);
                 continue;
             }
-            // A certificate can be ordered only for a whole DNS name. A wildcard or an IP address
-            // needs a certificate file.
+            // An IP address needs a certificate file. So does a wildcard that is not ordered.
             let needs_file = !host.is_dns_name();
             if needs_file && !edge.certificates().has_file_for(&host.name) {
                 without_certificate.insert(host.name);
             }
         }
+        drop(table);
         for host in without_certificate.difference(&warned_hosts) {
             tracing::warn!(
                 host,
                 "a load balancer cannot order a certificate for a wildcard, an address or an \
-                 invalid DNS name: add a certificate file for this host"
+                 invalid DNS name: add a certificate file for this host. To order a wildcard, \
+                 list it in acme.wildcards and add a dns block"
             );
         }
         warned_hosts = without_certificate;

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use tribune_acme::Acme;
 use tribune_balancer::Instance;
 use tribune_base::Failure;
 use tribune_config::runtime::FrontDoorConfig;
@@ -31,10 +30,7 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
         files.extend(&tracing.ca_file);
     }
     if let Some(acme) = &tls.acme {
-        files.extend(&acme.ca_file);
-        if let Some(account) = &acme.external_account {
-            files.push(&account.key_file);
-        }
+        files.extend(acme.files());
     }
     let steps_of_routes = routes.iter().map(|route| &route.steps);
     for steps in steps_of_routes.chain(middlewares.values()) {
@@ -73,7 +69,8 @@ pub(crate) fn load(
     balancer: tribune_balancer::LoadBalancer,
     location: Instance,
 ) -> Result<Config, Failure> {
-    Acme::check(&settings).map_err(|error| format!("load_balancer: {error}"))?;
+    crate::certificates::check_acme(&settings)
+        .map_err(|error| format!("load_balancer: {error}"))?;
     let config = Config::load(settings, balancer, location);
     Ok(config.map_err(|error| format!("load_balancer: {error}"))?)
 }

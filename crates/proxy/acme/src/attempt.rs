@@ -21,11 +21,15 @@ use tribune_api::txn::TxnOp;
 use tribune_base::clock::wall_ms;
 use tribune_client::txn;
 
+use crate::ca::order::Method;
 use crate::ca::{self, Transport, order};
+use crate::dns_records::DnsRecords;
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, lock, read_secret, to_json};
 use crate::loader;
-use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
+use crate::records::{
+    CertificateSecret, ChallengeKind, NO_CHALLENGE, OpenChallenge, OrderSecret, Versioned,
+};
 use crate::renewal_schedule::{
     AttemptContext, EarlyRetry, IssuedCertificate, Ledger, NameRecord, OrderKind,
 };
@@ -39,9 +43,9 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
 /// balancer that was killed is waited for only until its session expires, which happens within this
 /// time.
 const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
-/// A balancer locks a KV key while it orders a certificate, and publishes the ACME challenge as
-/// that key's value. This is the value while there is no challenge.
-const NO_CHALLENGE: &[u8] = b"null";
+/// An attempt by DNS-01 gets this much more time for the lookups and the provider, in addition to
+/// the waits that its `dns` block sets.
+const DNS_TIME_MAX: Duration = Duration::from_secs(360);
 
 /// Makes one attempt to get a certificate for `name`. If the order itself fails, the failure is
 /// stored in the name's record, and this function still returns `Ok`. `early` is set if the attempt
@@ -72,6 +76,15 @@ pub(crate) async fn run(
     }
 
     if record.order_kind() != OrderKind::Renewal {
+        // The name must not use up the weekly limit if it has just got a certificate in another
+        // way, such as an import.
+        let newest = shared
+            .cluster
+            .read(&keys.name(name), Consistency::Newest)
+            .await?;
+        if newest.map_or(0, |pair| pair.modify_index) != index {
+            return Err(AcmeError::Conflict(keys.name(name)));
+        }
         let names_max = shared.config.new_names_max;
         shared
             .change_ledger(&|ledger| ledger.add_name(name, names_max, wall_ms()))
@@ -100,18 +113,25 @@ pub(crate) async fn run(
         name,
         session,
         transport,
+        dns_records: DnsRecords::of(shared, name, session),
         record,
         early,
         account_index: 0,
         has_order_failed: false,
     };
     // `obtain` may fail or be cancelled midway, so it notes in `attempt` what the cleanup needs.
-    let outcome = match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await {
+    let outcome = match timeout(attempt.time_max(), attempt.obtain()).await {
         Ok(outcome) => outcome,
         Err(_) => Err(AcmeError::Outage(
             "it has not completed the order in time".to_owned(),
         )),
     };
+    // If the records cannot be removed now, they stay listed, and a later step removes them.
+    if let Some(records) = &attempt.dns_records
+        && let Err(error) = records.remove_all().await
+    {
+        tracing::debug!(name, %error, "cannot update the list of TXT records");
+    }
     match outcome {
         Ok((secret, issued)) => attempt.succeed(&secret, issued).await,
         Err(AcmeError::NoAccount) => {
@@ -129,6 +149,8 @@ struct Attempt<'a> {
     name: &'a str,
     session: &'a str,
     transport: Transport,
+    /// Set if the name is validated by DNS-01.
+    dns_records: Option<DnsRecords<'a>>,
     record: NameRecord,
     early: Option<EarlyRetry>,
     /// The modify index of the ACME account's KV key, or 0 until `obtain` has read it. An account
@@ -141,6 +163,14 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    fn time_max(&self) -> Duration {
+        let Some(records) = &self.dns_records else {
+            return ATTEMPT_TIME_MAX;
+        };
+        let propagation = records.settings().propagation;
+        ATTEMPT_TIME_MAX + DNS_TIME_MAX + propagation.timeout + propagation.delay
+    }
+
     /// Takes an order through all its stages at the CA, and returns the certificate.
     async fn obtain(&mut self) -> Result<(CertificateSecret, IssuedCertificate), AcmeError> {
         let opened = ca::account::open(self.shared, &self.transport, self.session).await;
@@ -157,26 +187,19 @@ impl Attempt<'_> {
             None => self.place_order(&account).await?,
         };
 
-        let kinds = self.record.order_challenges(&self.shared.config.challenges);
-        if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
-            // Record which challenge type this order uses. If the order succeeds, the next renewal
-            // tries the same type first.
-            self.record.challenge = Some(challenge.kind);
-            self.publish_challenge(&challenge).await?;
-            order::request_validation(&mut order, &self.transport, challenge.kind).await?;
-        }
-        // A validation error names the challenge type, so that the next attempt tries the other
-        // one. A resumed order may have no recorded type; assume HTTP-01 then.
-        let challenge_kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
-        let waited = order::wait_for_validation(&mut order, &self.transport, challenge_kind).await;
-        self.has_order_failed = matches!(waited, Err(AcmeError::Validation { .. }));
+        let method = match &self.dns_records {
+            Some(records) => self.answer_by_dns(&mut order, records).await?,
+            None => self.answer_by_listeners(&mut order).await?,
+        };
+        let waited = order::wait_for_validation(&mut order, &self.transport, method).await;
+        self.has_order_failed = waited.as_ref().is_err_and(AcmeError::is_failed_validation);
         waited?;
         if order.state().status == OrderStatus::Ready {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
         order::wait_for_signature(&mut order, &self.transport).await?;
 
-        let chain = order::certificate(&mut order, &self.transport, challenge_kind).await;
+        let chain = order::certificate(&mut order, &self.transport, method).await;
         // Record the order's status for `fail` before `chain?` below can return early.
         self.has_order_failed = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
@@ -187,6 +210,37 @@ impl Attempt<'_> {
         // then repeat the download, instead of making the CA issue a second certificate.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
+    }
+
+    /// Makes all balancers answer the order's challenge, and asks the CA to validate it.
+    async fn answer_by_listeners(&mut self, order: &mut Order) -> Result<Method, AcmeError> {
+        let kinds = self.record.order_challenges(&self.shared.config.challenges);
+        if let Some(challenge) = order::challenge(order, &self.transport, &kinds).await? {
+            // Record which challenge type this order uses. If the order succeeds, the next renewal
+            // tries the same type first.
+            self.record.challenge = Some(challenge.kind);
+            self.publish_challenge(&challenge).await?;
+            let method = Method::Listener(challenge.kind);
+            order::request_validation(order, &self.transport, method).await?;
+        }
+        // A validation error names the challenge type, so that the next attempt tries the other
+        // one. A resumed order may have no recorded type; assume HTTP-01 then.
+        let kind = self.record.challenge.unwrap_or(ChallengeKind::Http01);
+        Ok(Method::Listener(kind))
+    }
+
+    /// Publishes the order's TXT record, and asks the CA to validate it. The other balancers take
+    /// no part in this.
+    async fn answer_by_dns(
+        &self,
+        order: &mut Order,
+        records: &DnsRecords<'_>,
+    ) -> Result<Method, AcmeError> {
+        if let Some(value) = order::dns_value(order, &self.transport).await? {
+            records.publish(value).await?;
+            order::request_validation(order, &self.transport, Method::Dns).await?;
+        }
+        Ok(Method::Dns)
     }
 
     /// Returns the stored order of an earlier attempt with its private key. Returns `None` if there
@@ -309,8 +363,7 @@ impl Attempt<'_> {
         // If the CA has refused a new host name, stop counting it against the weekly limit
         // `acme.max_new_certificates`. After any other failure the order may still succeed, so the
         // name keeps counting.
-        let is_refused = matches!(error, AcmeError::Refusal(_) | AcmeError::Validation { .. });
-        if is_refused && self.record.order_kind() != OrderKind::Renewal {
+        if error.is_refusal() && self.record.order_kind() != OrderKind::Renewal {
             self.shared.uncount_name(self.name).await?;
         }
         let mut ops = Vec::new();

@@ -16,12 +16,12 @@ use tokio::time::sleep;
 use tribune_base::clock::now_s;
 use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
-use tribune_routes::table::is_dns_name;
 
 use crate::kv_storage::to_json;
 use crate::records::short_hash;
 use crate::shared::Shared;
-use crate::store::{Certificates, HeldCertificate};
+use crate::store::{Certificates, HeldCertificate, add_newer};
+use crate::wildcards::is_certificate_name;
 
 /// How long to wait before saving the certificates again after a disk error.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
@@ -79,20 +79,6 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
             sleep(RETRY_PAUSE).await;
         } else {
             let _ = changes.changed().await;
-        }
-    }
-}
-
-/// Adds the certificates `from_disk`, which come from the configured CA, to those `in_use`. If both
-/// have a certificate for a host name, the one from disk wins if it is newer, or if the one in use
-/// comes from a previously configured CA.
-fn add_newer(in_use: &mut Certificates, from_disk: &Certificates) {
-    for (name, saved) in from_disk {
-        let of_same_ca = in_use
-            .get(name)
-            .filter(|held| held.directory == saved.directory);
-        if of_same_ca.is_none_or(|held| saved.is_newer_than(held)) {
-            in_use.insert(name.clone(), saved.clone());
         }
     }
 }
@@ -165,7 +151,7 @@ impl SavedCopy {
 /// `directory_url` is the URL of the CA's ACME directory.
 fn read_file(entry: &fs::DirEntry, directory_url: &str) -> Option<(String, Arc<HeldCertificate>)> {
     let name = entry.file_name().into_string().ok()?;
-    if !is_dns_name(&name) {
+    if !is_certificate_name(&name) {
         return None;
     }
     let Ok(Some(json)) = private_file::read(&entry.path()) else {

@@ -7,14 +7,18 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
+use tribune_base::clock::now_s;
 use tribune_base::file_stamp::FileStamp;
 use tribune_client::outside::read_text;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_ordering::CollectOrdered as _;
-use tribune_routes::settings::{Challenge, ExternalAccount, Listener, Settings};
+use tribune_routes::settings::{Challenge, DnsSettings, ExternalAccount, Listener, Settings};
+use tribune_routes::table::is_dns_name;
 
 use crate::error::AcmeError;
 use crate::records::{ChallengeKind, Keys};
+use crate::traefik_file::TraefikFile;
+use crate::wildcards::is_wildcard;
 
 pub(crate) struct Config {
     /// The URL of the CA's ACME directory.
@@ -26,6 +30,12 @@ pub(crate) struct Config {
     pub external_account: Option<ExternalAccountKey>,
     /// The challenge types that may be used, with the preferred one first. The list is never empty.
     pub challenges: Vec<ChallengeKind>,
+    /// The domains that are validated by DNS-01 instead of one of `challenges`.
+    pub dns: Vec<DnsSettings>,
+    /// The wildcards that are ordered even if no route asks for them.
+    pub wildcards: Vec<String>,
+    /// The certificates to take over from Traefik.
+    pub traefik_file: Option<TraefikFile>,
     /// The ports of the listeners for HTTP and HTTPS.
     pub ports: BTreeSet<u16>,
     /// The names of the KV keys in which the balancers share their ACME data.
@@ -47,7 +57,12 @@ impl Config {
             .external_account
             .iter()
             .map(|account| &account.key_file);
-        let paths = acme.ca_file.iter().chain(key_file);
+        // The secrets of DNS providers are not listed, because they are read for each use.
+        let paths = acme
+            .ca_file
+            .iter()
+            .chain(key_file)
+            .chain(&acme.traefik_file);
         let files = paths
             .map(|file| (file.clone(), FileStamp::of(file)))
             .collect();
@@ -71,6 +86,13 @@ impl Config {
                 .map(read_account)
                 .transpose()?,
             challenges: challenges(acme.challenge, &settings.listeners)?,
+            dns: acme.dns.clone(),
+            wildcards: acme.wildcards.clone(),
+            traefik_file: acme
+                .traefik_file
+                .as_ref()
+                .map(|path| read_traefik_file(path, &acme.directory))
+                .transpose()?,
             ports: http_listeners
                 .map(|listener| listener.address.port())
                 .collect_set(),
@@ -78,6 +100,15 @@ impl Config {
             new_names_max: acme.max_new_certificates as usize,
             files,
         }))
+    }
+
+    /// True for a whole DNS name, and for a wildcard that a `dns` block covers.
+    pub fn can_order(&self, name: &str) -> bool {
+        if is_wildcard(name) {
+            DnsSettings::find(&self.dns, name).is_some()
+        } else {
+            is_dns_name(name)
+        }
     }
 
     /// True if none of the files has changed since it was read.
@@ -106,6 +137,13 @@ fn challenges(
         (Some(Challenge::TlsAlpn01), _) | (None, false) => Ok(vec![ChallengeKind::TlsAlpn01]),
         (None, true) => Ok(vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01]),
     }
+}
+
+fn read_traefik_file(path: &str, directory: &str) -> Result<TraefikFile, AcmeError> {
+    let key = "import_traefik_file";
+    let text = read_text(path.as_ref())
+        .map_err(|error| invalid(key, format!("cannot be used: {error}")))?;
+    TraefikFile::parse(&text, directory, now_s()).map_err(|error| invalid(key, error.to_string()))
 }
 
 fn read_account(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeError> {
@@ -146,6 +184,9 @@ mod tests {
                 trusted: Arc::new(Credentials::load(&TlsFiles::default()).unwrap()),
                 external_account: None,
                 challenges: vec![ChallengeKind::Http01],
+                dns: Vec::new(),
+                wildcards: Vec::new(),
+                traefik_file: None,
                 ports: BTreeSet::new(),
                 keys: Keys::new("acme/", "https://ca.test/"),
                 new_names_max: 1,

@@ -1,6 +1,7 @@
 //! Why a load balancer cannot get a certificate from a certificate authority (CA) by ACME. The
 //! messages appear in the log and in `tribune status`.
 
+use crate::dns_solver::DnsFailure;
 use crate::records::ChallengeKind;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,10 +46,27 @@ pub enum AcmeError {
         challenge: ChallengeKind,
         reason: String,
     },
+    #[error("the CA cannot validate the name by dns-01: {0}")]
+    DnsValidation(String),
+    /// The TXT record was not published, so the CA has not been asked to validate the name.
+    #[error("cannot publish the TXT record for the CA: {0}")]
+    Dns(#[from] DnsFailure),
     #[error("the balancers have placed as many orders as the CA allows for now")]
     OrderLimit,
     #[error("the balancers have reached acme.max_new_certificates for this week")]
     NameLimit,
     #[error("the CA has asked all clients to wait")]
     Paused,
+}
+
+impl AcmeError {
+    /// True if the CA has tested a challenge, and the test has failed.
+    pub(crate) fn is_failed_validation(&self) -> bool {
+        matches!(self, Self::Validation { .. } | Self::DnsValidation(_))
+    }
+
+    /// True if the CA has decided against the order, as opposed to not having decided.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refusal(_)) || self.is_failed_validation()
+    }
 }

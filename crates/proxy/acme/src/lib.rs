@@ -1,4 +1,5 @@
-//! Orders and renews the certificates of load balancers by ACME (RFC 8555). See ADR 39.
+//! Orders and renews the certificates of load balancers by ACME (RFC 8555). See ADR 39,
+//! and ADR 47 for DNS-01 and wildcards.
 //!
 //! Balancers share the account, the certificates, the challenges and the back-off in the cluster's
 //! KV store. Each runs the same tasks, and a lock for each host name decides which of them orders.
@@ -15,9 +16,12 @@ mod ca;
 mod cache;
 mod challenges;
 mod config;
+mod dns_records;
+mod dns_solver;
 mod error;
 mod files;
 mod follower;
+mod import;
 mod kv_storage;
 mod loader;
 mod orders;
@@ -28,7 +32,9 @@ mod shared;
 mod snapshot;
 mod status;
 mod store;
+mod traefik_file;
 mod visits;
+mod wildcards;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -40,6 +46,7 @@ pub use tribune_diagnosis::balancers::{RoutingReport, TROUBLES_MAX};
 use tribune_routes::settings::Settings;
 
 use self::config::Config;
+pub use self::dns_solver::{DnsFailure, DnsSolver, TxtRecord};
 pub use self::error::AcmeError;
 pub use self::files::{CertificateFile, FileReporter};
 pub use self::kv_storage::{Cluster, ClusterRequest};
@@ -64,14 +71,17 @@ impl Acme {
         settings: &Settings,
         store: Arc<Store>,
         cluster: Cluster,
+        dns_solver: Arc<dyn DnsSolver>,
         data_dir: Option<&Path>,
     ) -> Result<Option<Acme>, AcmeError> {
         let Some(config) = Config::read(settings)? else {
             return Ok(None);
         };
         store.begin_loading();
-        let shared = Arc::new(Shared::start(config, store, cluster));
+        let shared = Arc::new(Shared::start(config, store, cluster, dns_solver));
+        import::serve(&shared);
         let mut tasks = JoinSet::new();
+        tasks.spawn(boxed(import::store_all(shared.clone())));
         if let Some(data_dir) = data_dir {
             tasks.spawn(boxed(cache::run(shared.clone(), data_dir.to_owned())));
         }
@@ -95,11 +105,13 @@ impl Acme {
         self.shared.config.has_current_files()
     }
 
-    /// Sets the hosts that need a certificate. No certificate is ordered for a host that a
-    /// certificate file covers. Before the first call, nothing is ordered, and nothing is removed
-    /// from the store.
+    /// Sets the hosts and wildcards that need a certificate, besides those in `acme.wildcards`. No
+    /// certificate is ordered for a host that a certificate file or a wildcard covers. Before the
+    /// first call, nothing is ordered, and nothing is removed from the store.
     pub fn set_names(&self, mut names: BTreeSet<String>) {
-        names.retain(|name| tribune_routes::table::is_dns_name(name));
+        let config = &self.shared.config;
+        names.extend(config.wildcards.iter().cloned());
+        names.retain(|name| config.can_order(name));
         self.shared.names.send_replace(Some(Arc::new(names)));
     }
 

@@ -4,7 +4,7 @@
 //! - *Held*: the certificate in this balancer's memory, which is `shared.store`.
 //! - *Stored*: the certificate in the KV store.
 //! - *Recorded*: the serial number in the name's `NameRecord`, a second key in the KV store.
-//! - *Wanted*: a name that needs a certificate from the CA, because no certificate file covers it.
+//! - *Wanted*: a name that needs a certificate from the CA, because no file or wildcard covers it.
 //!
 //! Every certificate that has not expired is loaded, even if no route uses it. A client therefore
 //! gets an HTTP status instead of a failed handshake while a service is being redeployed.
@@ -17,7 +17,6 @@ use tokio::time::sleep;
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_base::task::join_all;
 use tribune_client::txn;
-use tribune_routes::table::is_dns_name;
 use tribune_sorted::SortedMap;
 
 use crate::ca::order;
@@ -28,6 +27,7 @@ use crate::renewal_schedule::NameRecord;
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::store::HeldCertificate;
+use crate::wildcards::is_certificate_name;
 
 /// How often to poll which names the certificate files cover, since no event announces a change.
 pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -185,7 +185,7 @@ fn differences(
         // certificate gives clients a clearer error than none.
         let is_expired_and_not_needed =
             !may_repair && recorded.is_some_and(|recorded| recorded.not_after_ms < now_ms);
-        if is_expired_and_not_needed || !is_dns_name(name) {
+        if is_expired_and_not_needed || !is_certificate_name(name) {
             continue;
         }
 
@@ -359,6 +359,7 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
+    use crate::dns_solver::tests::UnusedSolver;
     use crate::kv_storage::Cluster;
     use crate::store::Store;
 
@@ -375,7 +376,12 @@ mod tests {
             });
             let store = Store::attach(&Arc::default());
             store.begin_loading();
-            let shared = Arc::new(Shared::start(Config::example(), store.clone(), cluster));
+            let shared = Arc::new(Shared::start(
+                Config::example(),
+                store.clone(),
+                cluster,
+                Arc::new(UnusedSolver),
+            ));
             let names = [("a.test".to_owned(), Versioned::default())]
                 .into_iter()
                 .collect();

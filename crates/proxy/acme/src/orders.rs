@@ -16,6 +16,7 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::attempt;
 use crate::ca::{Transport, renewal_window};
+use crate::dns_records::DnsRecords;
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::loader::FILES_POLL_INTERVAL;
@@ -67,6 +68,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 snapshot: &snapshot,
                 session: &session,
                 new_names_max,
+                dns: &shared.config.dns,
                 observations: &observations,
             };
             let plan = plan(&input, now_ms);
@@ -161,6 +163,7 @@ impl Job {
             Step::Renew | Step::Order => {
                 attempt::run(&shared, &self.name, record, self.early_retry, &self.session).await
             }
+            Step::CleanUp => self.clean_up(&shared).await,
             Step::Ask => self.ask_when_to_renew(&shared, record).await,
             Step::Unlock => self.unlock(&shared).await,
             Step::Forget => self.forget(&shared, record).await,
@@ -242,6 +245,15 @@ impl Job {
             .cluster
             .commit(&[txn::cas(&key, to_json(&newest.value), newest.index)])
             .await
+    }
+
+    /// Removes the TXT records that an earlier attempt for the host name has left behind.
+    async fn clean_up(&self, shared: &Shared) -> Result<(), AcmeError> {
+        let records = DnsRecords::of(shared, &self.name, &self.session);
+        match (records, self.snapshot.dns_records.get(&self.name)) {
+            (Some(records), Some(published)) => records.clean_up(published.index).await,
+            _ => Ok(()),
+        }
     }
 
     /// Releases the KV lock on the host name's order, which an interrupted attempt has left behind.

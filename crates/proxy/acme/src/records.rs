@@ -14,6 +14,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::kv::KvPair;
 
+/// A balancer locks a KV key while it orders a certificate, and publishes the ACME challenge as
+/// that key's value. This is the value while no listener has to answer a challenge.
+pub(crate) const NO_CHALLENGE: &[u8] = b"null";
+
 /// Builds the names of the KV keys that balancers share for one CA.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
@@ -28,11 +32,8 @@ impl Keys {
     /// switch from a test CA to a real one, the balancers therefore find no certificates, and order
     /// new ones.
     pub fn new(prefix: &str, directory: &str) -> Keys {
-        // The URL has the form `https://user:password@host/path`, where the user is optional.
-        let authority = directory.split('/').nth(2).unwrap_or_default();
-        let host = authority.rsplit('@').next().unwrap_or_default();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '.';
-        let host = host.replace(|letter| !is_plain(letter), "-");
+        let host = url_host(directory).replace(|letter| !is_plain(letter), "-");
         let folder = format!("{prefix}{host}-{:08x}/", short_hash(directory));
         Keys {
             prefix: prefix.to_owned(),
@@ -62,6 +63,12 @@ impl Keys {
     /// URL and private key are stored under another KV key, which `open_order` returns.
     pub fn order(&self, name: &str) -> String {
         format!("{}state/orders/{name}", self.folder)
+    }
+
+    /// Returns the key that holds a host name's
+    /// [`PublishedRecords`](crate::renewal_schedule::PublishedRecords).
+    pub fn dns_records(&self, name: &str) -> String {
+        format!("{}state/dns-records/{name}", self.folder)
     }
 
     /// Returns the key that records how much of the CA's rate limits the balancers have used.
@@ -128,6 +135,8 @@ pub(crate) struct OpenChallenge {
     pub answer: String,
 }
 
+/// A type of challenge that a listener answers. DNS-01 must not become a variant: a balancer of an
+/// earlier version could not decode a record that contains it, and would order the name again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChallengeKind {
     #[serde(rename = "http-01")]
@@ -170,6 +179,13 @@ pub(crate) struct CertificateSecret {
 pub(crate) struct OrderSecret {
     pub url: String,
     pub key: String,
+}
+
+/// Returns the host and the port of a URL of the form `https://user:password@host:port/path`, where
+/// the user and the port are optional.
+pub(crate) fn url_host(url: &str) -> &str {
+    let authority = url.split('/').nth(2).unwrap_or_default();
+    authority.rsplit('@').next().unwrap_or_default()
 }
 
 /// Returns a 32-bit hash that is identical on every balancer and in every version of Tribune.

@@ -2,19 +2,23 @@
 //! order certificates from a CA. The balancers of a cluster coordinate through the KV store.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
+use tribune_base::clock::now_s;
 use tribune_client::txn;
 use tribune_ordering::CollectOrdered as _;
 
 use crate::config::Config;
+use crate::dns_solver::DnsSolver;
 use crate::error::AcmeError;
 use crate::kv_storage::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::records::Versioned;
-use crate::renewal_schedule::Ledger;
+use crate::renewal_schedule::{IssuedCertificate, Ledger};
 use crate::snapshot::Snapshot;
 use crate::store::Store;
+use crate::wildcards::without_covered_hosts;
 
 /// The most check-and-set attempts for one update of the `Ledger`, the KV value that tracks the use
 /// of the CA's rate limits. Each conflict means that another certificate order has updated it, and
@@ -25,6 +29,7 @@ pub(crate) struct Shared {
     pub config: Config,
     pub cluster: Cluster,
     pub store: Arc<Store>,
+    pub dns_solver: Arc<dyn DnsSolver>,
     /// The KV key that tells other load balancers which ACME challenges this load balancer answers.
     /// The key's session is also used to lock certificate orders and the ACME account, so those
     /// locks are released if this balancer dies.
@@ -45,7 +50,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
+    pub fn start(
+        config: Config,
+        store: Arc<Store>,
+        cluster: Cluster,
+        dns_solver: Arc<dyn DnsSolver>,
+    ) -> Shared {
         // The `HeldKey` below maintains this load balancer's session and its key in the KV store.
         // If that keeps failing, it logs the warning "a load balancer cannot {purpose}".
         let purpose = "order certificates, and keeps those it has";
@@ -64,15 +74,33 @@ impl Shared {
             config,
             cluster,
             store,
+            dns_solver,
         }
     }
 
-    /// Returns the host names that need a certificate from the CA because no certificate file
-    /// covers them. Returns `None` until the names have been set.
+    /// Returns the host names that need a certificate from the CA because neither a certificate
+    /// file nor a wildcard covers them. Returns `None` until the names have been set.
     pub fn wanted(&self) -> Option<BTreeSet<String>> {
         let names = self.names.borrow().clone()?;
-        let uncovered = names.iter().filter(|name| !self.store.has_file_for(name));
-        Some(uncovered.cloned().collect_set())
+        let without_file = names.iter().filter(|name| !self.store.has_file_for(name));
+        let snapshot = self.snapshot.borrow().clone().unwrap_or_default();
+        Some(without_covered_hosts(
+            &without_file.cloned().collect_set(),
+            &|name| self.validity_s(name, &snapshot),
+            now_s(),
+        ))
+    }
+
+    /// Returns the validity of the newest certificate for `name`, in seconds since 1970. That
+    /// certificate may not be loaded yet, or may not be stored in the cluster yet.
+    fn validity_s(&self, name: &str, snapshot: &Snapshot) -> Option<Range<i64>> {
+        let held = self.store.held(name, &self.config.directory);
+        let held_s = held.map(|held| held.info().not_before_s..held.info().not_after_s);
+        let record = snapshot.names.get(name);
+        let recorded = record.and_then(|record| record.value.certificate.as_ref());
+        let recorded_s = recorded.map(IssuedCertificate::validity_s);
+        let candidates = held_s.into_iter().chain(recorded_s);
+        candidates.max_by_key(|validity_s| validity_s.end)
     }
 
     /// Makes sure that the KV store keeps no old values of `key`, which holds a secret.

@@ -8,7 +8,7 @@ use tribune_api::kv::KvPair;
 use tribune_sorted::SortedMap;
 
 use crate::records::{OpenChallenge, Presence, Versioned};
-use crate::renewal_schedule::{Ledger, NameRecord};
+use crate::renewal_schedule::{Ledger, NameRecord, PublishedRecords};
 
 /// The ACME state that all load balancers share, decoded from the KV keys under `state/` as they
 /// were at one index.
@@ -18,6 +18,8 @@ pub(crate) struct Snapshot {
     pub names: SortedMap<String, Versioned<NameRecord>>,
     /// The orders that are in progress, by host name.
     pub orders: SortedMap<String, OrderLock>,
+    /// The TXT records that are still to be removed, by host name.
+    pub dns_records: SortedMap<String, Versioned<PublishedRecords>>,
     /// What each running balancer has published about itself.
     pub balancers: Vec<Presence>,
     /// How much of the CA's rate limits all balancers together have used.
@@ -49,6 +51,10 @@ impl Snapshot {
                         challenge,
                     };
                     snapshot.orders.insert(name.to_owned(), lock);
+                }
+                ("dns-records", name) => {
+                    let published = Versioned::or_default(Some(&pair));
+                    snapshot.dns_records.insert(name.to_owned(), published);
                 }
                 ("balancers", _) if is_held => {
                     snapshot

@@ -18,6 +18,7 @@ use crate::kv_storage::{Cluster, HeldKey, to_json};
 use crate::renewal_schedule::{Observations, next_order};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
+use crate::wildcards::is_wildcard;
 
 /// The pause between two updates of the list of certificates that have a problem.
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
@@ -50,15 +51,27 @@ impl CertificateStatus {
     }
 }
 
-/// Returns the status of every host name that needs a certificate.
+/// Returns the status of every name that needs a certificate, and of every wildcard that is served.
 pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
     let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
     let presence_error = shared.presence.status().borrow().error.clone();
     let blocking_error = presence_error.or_else(|| shared.blocking_error.borrow().clone());
     let names_max = shared.config.new_names_max;
     let now_ms = wall_ms();
+    let wanted = shared.wanted().unwrap_or_default();
     let mut statuses = Vec::new();
-    for name in shared.wanted().unwrap_or_default() {
+    // A wildcard that nobody renews is listed too, because the hosts that it covers are not.
+    for (name, held) in shared.store.certificates.load().iter() {
+        if is_wildcard(name) && !wanted.contains(name) {
+            statuses.push(CertificateStatus {
+                name: name.clone(),
+                expires: Some(GoTime::from_unix_secs(held.info().not_after_s)),
+                ..CertificateStatus::default()
+            });
+        }
+    }
+    statuses.order_by_key(|status| status.name.clone());
+    for name in wanted {
         // Prefer the expiry of the certificate that is being served to the expiry recorded in the
         // KV store. The KV record may have been deleted, or the ACL token may not be allowed to
         // read it.

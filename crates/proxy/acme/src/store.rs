@@ -24,6 +24,7 @@ use tribune_routes::table::FixedHashMap;
 
 use crate::records::CertificateSecret;
 use crate::visits::Visits;
+use crate::wildcards::wildcard_for;
 
 /// For this long after the ACME tasks have started, a TLS handshake may wait for its certificate to
 /// be loaded from the cluster. An agent needs a few seconds to find its servers.
@@ -47,8 +48,8 @@ pub struct Store {
     pub(crate) visits: Visits,
 }
 
-/// The certificates by host name. Clones of this map share their structure, so a change copies
-/// only the part that it touches.
+/// The certificates by host name or wildcard. Clones of this map share their structure, so a
+/// change copies only the part that it touches.
 pub(crate) type Certificates = FixedHashMap<String, Arc<HeldCertificate>, DefaultHasher>;
 
 /// The responses to open challenges: HTTP-01 bodies by token, and TLS-ALPN-01 certificates by name.
@@ -128,7 +129,11 @@ impl Issuer for Store {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
         let certificates = self.certificates.load();
         let name = normalised_name(server_name);
-        let held = certificates.get(&*name);
+        let wildcard = wildcard_for(&name).and_then(|wildcard| certificates.get(&wildcard));
+        // A host's own certificate is not renewed while a wildcard covers the host, so serve
+        // whichever of the two lasts longer.
+        let candidates = wildcard.into_iter().chain(certificates.get(&*name));
+        let held = candidates.max_by_key(|held| held.info().not_after_s);
         let is_missing_or_expired = held.is_none_or(|held| held.info().not_after_s < now_s());
         if is_missing_or_expired {
             // Record that a client has asked for this name, which suggests that the CA can reach it
@@ -218,6 +223,20 @@ impl Certificate {
     }
 }
 
+/// Adds the certificates `found`, which come from the configured CA, to those `in_use`. If both
+/// have a certificate for a host name, the found one wins if it is newer, or if the one in use
+/// comes from a previously configured CA.
+pub(crate) fn add_newer(in_use: &mut Certificates, found: &Certificates) {
+    for (name, candidate) in found {
+        let of_same_ca = in_use
+            .get(name)
+            .filter(|held| held.directory == candidate.directory);
+        if of_same_ca.is_none_or(|held| candidate.is_newer_than(held)) {
+            in_use.insert(name.clone(), candidate.clone());
+        }
+    }
+}
+
 /// Returns a host name in lower case, and without trailing dots.
 fn normalised_name(name: &str) -> Cow<'_, str> {
     let name = name.trim_end_matches('.');
@@ -275,6 +294,37 @@ mod tests {
         assert_eq!(store.visits.visited(), ["a.test".to_owned()].into());
         store.visits.forget("a.test");
         assert!(store.visits.visited().is_empty());
+    }
+
+    #[test]
+    fn a_host_gets_its_own_certificate_or_the_wildcard_whichever_lasts_longer() {
+        let store = Store::attach(&Arc::default());
+        for (name, year) in [
+            ("*.a.test", 3002),
+            ("old.a.test", 3001),
+            ("new.a.test", 3003),
+        ] {
+            let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let key = rcgen::KeyPair::generate().unwrap();
+            let secret = CertificateSecret {
+                chain: params.self_signed(&key).unwrap().pem(),
+                key: key.serialize_pem(),
+            };
+            let held = HeldCertificate::parse(&crate::kv_storage::to_json(&secret), "ca").unwrap();
+            store.change_certificates(&|all| drop(all.insert(name.to_owned(), held.clone())));
+        }
+        for (host, expected) in [
+            ("Any.a.test.", Some("*.a.test")),
+            ("old.a.test", Some("*.a.test")),
+            ("new.a.test", Some("new.a.test")),
+            ("a.test", None),
+            ("deep.any.a.test", None),
+        ] {
+            let served = store.certificate(host);
+            let names = served.map(|key| tribune_cert_store::dns_names(&key.cert[0]).concat());
+            assert_eq!(names.as_deref(), expected, "{host}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ impl Certificate {
 }
 
 /// Returns the DNS names among the subject alternative names of a DER certificate, in lower case.
-fn dns_names(leaf: &[u8]) -> Vec<String> {
+pub fn dns_names(leaf: &[u8]) -> Vec<String> {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else {
         return Vec::new();
     };

@@ -34,6 +34,7 @@ use tokio::sync::watch;
 use tribune_base::clock::now_s;
 use tribune_base::task::BoxFuture;
 
+pub use self::certificate::dns_names;
 pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
 use self::index::{Index, Requirements};
 

@@ -17,6 +17,7 @@ use crate::settings::base_url;
 pub(super) enum Service {
     Ec2,
     Ecs,
+    Route53,
     Sts,
 }
 
@@ -26,6 +27,7 @@ impl Service {
         match self {
             Service::Ec2 => "ec2",
             Service::Ecs => "ecs",
+            Service::Route53 => "route53",
             Service::Sts => "sts",
         }
     }

@@ -35,14 +35,23 @@ pub(super) async fn find(
     region: &str,
     log: &mut SearchLog,
 ) -> Result<Keys, CloudError> {
+    match of_join_setting(join) {
+        Some(keys) => Ok(keys),
+        None => of_machine(settings, region, log).await,
+    }
+}
+
+/// Returns the keys from the first source outside Tribune's own configuration that has any.
+pub(super) async fn of_machine(
+    settings: &AwsSettings<'_>,
+    region: &str,
+    log: &mut SearchLog,
+) -> Result<Keys, CloudError> {
     let AwsSettings {
         environment,
         profile,
         ..
     } = settings;
-    if let Some(keys) = of_join_setting(join) {
-        return Ok(keys);
-    }
     if let Some(keys) = of_environment(environment, log) {
         if profile.value("role_arn").is_some() {
             log.ignore(

@@ -1,5 +1,5 @@
 //! Cloud auto-join with `provider=aws`: finds agents to join, by listing the running EC2 instances
-//! or ECS tasks that have a given tag.
+//! or ECS tasks that have a given tag. The module `route53` uses the same credentials for DNS.
 
 mod api;
 mod credentials;
@@ -10,6 +10,7 @@ mod metadata;
 mod process;
 mod profile;
 mod region;
+mod route53;
 mod settings;
 mod signature;
 mod sts;
@@ -21,6 +22,7 @@ use tribune_config::CloudJoin;
 use self::api::{Api, Service};
 use self::keys::Keys;
 use self::region::Region;
+pub use self::route53::{change_route53, check_route53};
 use self::settings::AwsSettings;
 use self::signature::Signer;
 use crate::call::LOGIN_ACTION;

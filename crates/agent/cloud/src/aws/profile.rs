@@ -72,7 +72,7 @@ impl SharedFiles {
     }
 
     /// Parses one file and merges in its sections. Its values override those of earlier files.
-    fn add(&mut self, text: &str) {
+    pub fn add(&mut self, text: &str) {
         // Settings before the first section go into a profile that is thrown away.
         let mut profile = &mut Profile::default();
         // A key without a value opens a group. The keys that are indented further below it are

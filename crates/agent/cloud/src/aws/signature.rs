@@ -1,5 +1,4 @@
-//! Signs requests with AWS Signature Version 4. Only URLs without a query are supported. The `ring`
-//! crate does the cryptography.
+//! Signs requests with AWS Signature Version 4. The `ring` crate does the cryptography.
 //!
 //! Source: `SigV4Auth` in botocore 1.45, which verifies the signatures in the `cloud` suite.
 
@@ -46,7 +45,7 @@ impl Signer {
             self.region,
             self.service.name()
         );
-        let request_hash = sha256_hex(&canonical_request(&call, url.path()));
+        let request_hash = sha256_hex(&canonical_request(&call, &url));
         let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request_hash}");
         let signature = hex(&hmac_sha256(&self.signing_key(&date), &string_to_sign));
         let authorization = format!(
@@ -71,9 +70,10 @@ impl Signer {
 }
 
 /// Builds the canonical form of a request, which is what gets signed. The call's headers must
-/// already be sorted by name.
-fn canonical_request(call: &Call, path: &str) -> String {
-    let query = "";
+/// already be sorted by name, and the URL's query must be encoded as `outside::query` does it.
+fn canonical_request(call: &Call, url: &Uri) -> String {
+    let mut fields: Vec<&str> = url.query().unwrap_or_default().split('&').collect();
+    fields.order_by_key(|field| field.split_once('='));
     let headers: String = call
         .headers
         .iter()
@@ -82,8 +82,8 @@ fn canonical_request(call: &Call, path: &str) -> String {
     let body_hash = sha256_hex(&call.body);
     [
         call.method.as_str(),
-        path,
-        query,
+        url.path(),
+        &fields.join("&"),
         &headers,
         &header_names(call),
         &body_hash,

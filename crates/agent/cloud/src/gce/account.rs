@@ -94,6 +94,7 @@ impl Account {
     pub async fn of_file(
         path: &Path,
         endpoint: &str,
+        scope: &'static str,
         log: &mut SearchLog,
     ) -> Result<Account, CloudError> {
         let file = KeyFile::read(path.to_owned())?;
@@ -102,7 +103,7 @@ impl Account {
         }
         file.check_universe(endpoint)?;
         Ok(Account {
-            token: file.access_token().await?,
+            token: file.access_token(scope).await?,
             project_id: file.project_id,
         })
     }
@@ -137,6 +138,17 @@ impl Account {
             token,
             project_id: None,
         })
+    }
+
+    /// Returns the project that the credentials belong to: the one in the key file, or else that of
+    /// this instance.
+    pub async fn own_project(&self, environment: &Environment) -> Result<String, CloudError> {
+        if let Some(project) = &self.project_id {
+            return Ok(project.clone());
+        }
+        let action = "get the project from the instance, as project is not set";
+        let call = metadata_request(environment, action, "project/project-id");
+        Ok(call.text().await?.trim().to_owned())
     }
 
     /// Returns the project to search. It comes from `project_name` in the `retry_join` entry, this

@@ -22,7 +22,6 @@ use crate::error::{CallError, CloudError, SettingsError};
 use crate::settings::read_file;
 use crate::{jwt, oauth};
 
-const READ_ONLY_SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 const IMPERSONATION_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const TOKEN_URI_DEFAULT: &str = "https://oauth2.googleapis.com/token";
 
@@ -97,18 +96,18 @@ impl KeyFile {
         Ok(())
     }
 
-    /// Logs in with the credentials in this file, and returns an access token. If the file names a
-    /// service account to impersonate, the token belongs to that account.
-    pub async fn access_token(&self) -> Result<String, CloudError> {
+    /// Logs in with the credentials in this file, and returns an access token for `scope`. If the
+    /// file names a service account to impersonate, the token belongs to that account.
+    pub async fn access_token(&self, scope: &'static str) -> Result<String, CloudError> {
         let now = Timestamp::now();
         let url = &self.service_account_impersonation_url;
         if url.is_empty() {
-            return oauth::access_token(&self.login(READ_ONLY_SCOPE, now).await?).await;
+            return oauth::access_token(&self.login(scope, now).await?).await;
         }
         let source = self.login_credentials();
         let login = source.login(IMPERSONATION_SCOPE, now).await?;
         let source_token = oauth::access_token(&login).await?;
-        let call = self.impersonation_request(&source_token);
+        let call = self.impersonation_request(&source_token, scope);
         let response: ImpersonatedToken = call.json().await?;
         response
             .access_token
@@ -116,14 +115,14 @@ impl KeyFile {
     }
 
     /// Builds the request that exchanges `source_token` for a token of the impersonated account.
-    fn impersonation_request(&self, source_token: &str) -> Call {
+    fn impersonation_request(&self, source_token: &str, scope: &'static str) -> Call {
         let permission = "iam.serviceAccounts.getAccessToken";
         let url = self.service_account_impersonation_url.clone();
         // `Call::list` supplies the bearer token, and names `permission` if Google denies access.
         let call = Call {
             action: "impersonate the service account",
             method: Method::POST,
-            body: json!({ "delegates": self.delegates, "scope": [READ_ONLY_SCOPE] }).to_string(),
+            body: json!({ "delegates": self.delegates, "scope": [scope] }).to_string(),
             ..Call::list(permission, url, source_token)
         };
         call.with_header("content-type", "application/json")
@@ -252,6 +251,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::gce::READ_ONLY_SCOPE;
 
     fn read(content: &str) -> Result<KeyFile, SettingsError> {
         let file = tempfile::NamedTempFile::new().unwrap();

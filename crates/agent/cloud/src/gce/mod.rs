@@ -1,10 +1,11 @@
 //! `provider=gce`: finds the private addresses of the Compute Engine instances that have a given
-//! network tag or label.
+//! network tag or label. The module `cloud_dns` uses the same credentials for DNS.
 //!
 //! Source: the discovery document of Compute Engine v1, revision 20261130,
 //! "instances.aggregatedList".
 
 mod account;
+mod cloud_dns;
 mod external_account;
 mod key_file;
 mod universe;
@@ -16,11 +17,13 @@ use tribune_client::outside::{encoded, query};
 use tribune_config::CloudJoin;
 
 use self::account::{Account, INSTANCE_ORIGIN};
+pub use self::cloud_dns::{change_cloud_dns, check_cloud_dns};
 use crate::call::{Call, PAGES_MAX};
 use crate::environment::Environment;
 use crate::settings::base_url;
 use crate::{Addresses, CloudError, SearchLog, SettingsError};
 
+const READ_ONLY_SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 /// The only fields that are requested. Complete instances could make a page too large, since the
 /// metadata of one can be 512 kB and a page contains 500 instances.
 const FIELDS: &str =
@@ -42,7 +45,7 @@ pub(crate) async fn discover(
     };
     if let Some(path) = account::chosen_file(join, environment) {
         let origin = format!("the credentials in {path:?}");
-        let result = match Account::of_file(&path, &endpoint, log).await {
+        let result = match Account::of_file(&path, &endpoint, READ_ONLY_SCOPE, log).await {
             Ok(account) => search.run(&account, log).await,
             Err(error) => Err(error),
         };
@@ -54,7 +57,7 @@ pub(crate) async fn discover(
     // ends the search instead of switching to another account.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
-        match Account::of_file(&path, &endpoint, log).await {
+        match Account::of_file(&path, &endpoint, READ_ONLY_SCOPE, log).await {
             Ok(account) => match search.run(&account, log).await {
                 Err(cause @ CloudError::Denied { .. }) => log.ignore(origin, cause),
                 result => return result.map_err(|error| error.with_credentials(&origin)),

@@ -307,7 +307,16 @@ fn front_door() -> Json {
         "listen_https": ":443",
         "listeners": [{ "name": "internal", "listen": ":81" }],
         "certificates": [{ "cert_file": "a.pem", "key_file": "a.key" }],
-        "acme": { "accept_terms": true },
+        "acme": {
+            "accept_terms": true,
+            "dns": [
+                { "domains": ["a"], "provider": "rfc2136", "server": "ns", "tsig_key_file": "key" },
+                { "domains": ["b"], "provider": "exec", "command": ["hook"] },
+                { "domains": ["c"], "provider": "cloudflare", "token_file": "token" },
+                { "domains": ["d"], "provider": "route53" },
+                { "domains": ["e"], "provider": "gcloud" },
+            ],
+        },
         "access_log": {},
         "tracing": { "otlp_endpoint": "http://127.0.0.1:4318" },
         "routes": [

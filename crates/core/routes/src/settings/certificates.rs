@@ -2,6 +2,7 @@
 //! a CA that speaks ACME, and how it verifies the certificates of its clients.
 
 use super::block::{Block, SettingsError};
+use super::dns_challenge::{DnsSettings, read_wildcards};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
@@ -35,8 +36,16 @@ pub struct AcmeSettings {
     /// The file with the root certificates for the connection to the CA. The default is the
     /// system's roots.
     pub ca_file: Option<String>,
-    /// The type of ACME challenge to use. With `None`, any type that the listeners allow is used.
+    /// The type of ACME challenge for the names that no block in `dns` covers. With `None`, any
+    /// type that the listeners allow is used.
     pub challenge: Option<Challenge>,
+    /// The domains that are validated by DNS-01, with their providers.
+    pub dns: Vec<DnsSettings>,
+    /// The wildcards to order even if no route asks for them, such as `*.example.org`. A block in
+    /// `dns` covers each of them.
+    pub wildcards: Vec<String>,
+    /// Traefik's `acme.json`, whose certificates are taken over.
+    pub traefik_file: Option<String>,
     pub external_account: Option<ExternalAccount>,
     /// The KV prefix under which balancers share their ACME data. It always ends with a slash.
     pub key_prefix: String,
@@ -114,7 +123,27 @@ impl CertificateFiles {
 }
 
 impl AcmeSettings {
+    /// Returns the `dns` block that is responsible for a host name or a wildcard, if there is one.
+    pub fn dns_for(&self, name: &str) -> Option<&DnsSettings> {
+        DnsSettings::find(&self.dns, name)
+    }
+
+    /// Returns the paths of all files that the block refers to.
+    pub fn files(&self) -> impl Iterator<Item = &String> {
+        let account_keys = self.external_account.iter();
+        self.ca_file
+            .iter()
+            .chain(account_keys.map(|account| &account.key_file))
+            .chain(&self.traefik_file)
+            .chain(self.dns.iter().filter_map(DnsSettings::secret_file))
+    }
+
     fn read(mut block: Block<'_>) -> Result<AcmeSettings, SettingsError> {
+        if block.text("challenge")?.as_deref() == Some("dns-01") {
+            let reason = "cannot be dns-01: add a dns block with the domains and their provider";
+            return Err(block.error("challenge", reason));
+        }
+        let dns = DnsSettings::read_all(&mut block)?;
         let challenges = [
             ("http-01", Challenge::Http01),
             ("tls-alpn-01", Challenge::TlsAlpn01),
@@ -126,6 +155,9 @@ impl AcmeSettings {
                 .unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
             ca_file: block.text("ca_file")?,
             challenge: block.choice("challenge", &challenges)?,
+            wildcards: read_wildcards(&mut block, &dns)?,
+            dns,
+            traefik_file: block.text("import_traefik_file")?,
             external_account: ExternalAccount::read(&mut block)?,
             key_prefix: read_key_prefix(&mut block)?,
             max_new_certificates: block

@@ -11,6 +11,7 @@
 mod allowed_hosts;
 mod block;
 mod certificates;
+mod dns_challenge;
 pub(crate) mod likely_mistakes;
 mod listeners;
 mod named_options;
@@ -34,6 +35,10 @@ use self::block::Block;
 pub use self::block::SettingsError;
 pub use self::certificates::{
     AcmeSettings, CertificateFiles, Challenge, ExternalAccount, TlsSettings,
+};
+pub use self::dns_challenge::{
+    ApiSettings, CloudflareSettings, DnsProvider, DnsSettings, GoogleCloudSettings,
+    ProgramSettings, Propagation, Rfc2136Settings, Route53Settings, TsigAlgorithm,
 };
 pub use self::listeners::Listener;
 pub use self::named_options::TlsOptions;

@@ -9,8 +9,8 @@ use tribune_balancer_core::matcher::host;
 use tribune_ordering::CollectOrdered as _;
 
 use super::conflicts::{Candidate, Standing, TlsFirst};
-use crate::model::Route;
-use crate::settings::{Listener, Settings};
+use crate::model::{Origin, Route, Transport};
+use crate::settings::{Claim, Listener, Settings};
 
 #[derive(Debug)]
 pub struct Entry {
@@ -30,7 +30,8 @@ pub struct RouteId(pub u64);
 pub struct TlsHost {
     /// In lower case. It may be a pattern such as `*.example.org`.
     pub name: String,
-    /// True only for a whole DNS name, and only with an `acme` block.
+    /// True only with an `acme` block: for a whole DNS name, and for a wildcard in the domain of a
+    /// `dns` block.
     pub wants_acme: bool,
     /// True if any of its routes needs a client certificate.
     pub asks_client_certificate: bool,
@@ -100,11 +101,30 @@ fn tls_hosts(route: &Route, settings: &Settings) -> Vec<TlsHost> {
         .collect_set();
     let wants_acme = route.tls.wants_acme && settings.tls.acme.is_some();
     let host = |name: String| TlsHost {
-        wants_acme: wants_acme && is_dns_name(&name),
+        wants_acme: wants_acme
+            && (is_dns_name(&name) || may_order_wildcard(&name, route, settings)),
         asks_client_certificate: route.tls.needs_client_certificate,
         name,
     };
     names.into_iter().map(host).collect()
+}
+
+/// True if `name` is a wildcard that `route` may have ordered. The route must name the wildcard
+/// itself, and a service must be allowed every host that the wildcard covers.
+fn may_order_wildcard(name: &str, route: &Route, settings: &Settings) -> bool {
+    let is_wildcard = name.strip_prefix("*.").is_some_and(is_dns_name);
+    let acme = settings.tls.acme.as_ref();
+    if !is_wildcard || acme.and_then(|acme| acme.dns_for(name)).is_none() {
+        return false;
+    }
+    let is_in = |names: &[String]| names.iter().any(|other| other == name);
+    if is_in(&route.tls.implied_hosts) && !is_in(&route.tls.domains) {
+        return false;
+    }
+    match (route.origin.service(), &settings.tags.allowed_hosts) {
+        (Some(service), Some(allowed)) => allowed.claim(service, name) == Claim::Whole,
+        _ => true,
+    }
 }
 
 /// True for a name in lower case for which a CA issues a certificate: neither a wildcard nor an

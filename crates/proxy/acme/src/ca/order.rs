@@ -28,6 +28,31 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Some CAs keep retrying such a challenge instead of failing it. Source: RFC 8555, section 8.2.
 const VALIDATION_RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 
+/// How the CA validates a name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Method {
+    /// The CA connects to a listener of a balancer.
+    Listener(ChallengeKind),
+    /// The CA looks up a TXT record.
+    Dns,
+}
+
+impl Method {
+    fn challenge_type(self) -> ChallengeType {
+        match self {
+            Method::Listener(kind) => type_of(kind),
+            Method::Dns => ChallengeType::Dns01,
+        }
+    }
+
+    fn failure(self, reason: String) -> AcmeError {
+        match self {
+            Method::Listener(challenge) => AcmeError::Validation { challenge, reason },
+            Method::Dns => AcmeError::DnsValidation(reason),
+        }
+    }
+}
+
 /// Places a new order at the CA. `replaced` is the renewal identifier of the old certificate, which
 /// exempts a renewal from the CA's rate limits.
 pub(crate) async fn place(
@@ -128,6 +153,29 @@ pub(crate) async fn challenge(
     }))
 }
 
+/// Returns the value of the TXT record that answers the order's DNS-01 challenge, or `None` if the
+/// name needs no validation.
+pub(crate) async fn dns_value(
+    order: &mut Order,
+    transport: &Transport,
+) -> Result<Option<String>, AcmeError> {
+    if order.state().status != OrderStatus::Pending {
+        return Ok(None);
+    }
+    let mut authorizations = order.authorizations();
+    let Some(authorization) = authorizations.next().await else {
+        return Ok(None);
+    };
+    let mut authorization = authorization.map_err(|error| transport.explain(error))?;
+    if authorization.status != AuthorizationStatus::Pending {
+        return Ok(None);
+    }
+    let Some(challenge) = authorization.challenge(ChallengeType::Dns01) else {
+        return Err(AcmeError::Refusal("it does not offer dns-01".to_owned()));
+    };
+    Ok(Some(challenge.key_authorization().dns_value()))
+}
+
 /// Returns the first of `kinds` that the CA is already validating without an error, or else the
 /// first that it offers.
 fn choose_kind(offers: &[Challenge], kinds: &[ChallengeKind]) -> Option<ChallengeKind> {
@@ -144,20 +192,20 @@ fn choose_kind(offers: &[Challenge], kinds: &[ChallengeKind]) -> Option<Challeng
     first_offered
 }
 
-/// Tells the CA that the challenge of this kind is ready to be validated, if it is still pending.
+/// Tells the CA that the challenge for `method` is ready to be validated, if it is still pending.
 pub(crate) async fn request_validation(
     order: &mut Order,
     transport: &Transport,
-    kind: ChallengeKind,
+    method: Method,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    // The function `challenge` has already fetched the order's authorization, and `order` has
-    // cached it, so this sends no request to the CA. An error needs no handling here, because
-    // `challenge` would have reported it.
+    // The function `challenge` or `dns_value` has already fetched the order's authorization, and
+    // `order` has cached it, so this sends no request to the CA. An error needs no handling here,
+    // because that function would have reported it.
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };
-    let Some(mut challenge) = authorization.challenge(type_of(kind)) else {
+    let Some(mut challenge) = authorization.challenge(method.challenge_type()) else {
         return Ok(());
     };
     if challenge.status != ChallengeStatus::Pending {
@@ -172,22 +220,22 @@ pub(crate) async fn request_validation(
     }
 }
 
-/// Polls the order while the CA validates `challenge`. The caller must apply a timeout.
+/// Polls the order while the CA validates the name. The caller must apply a timeout.
 ///
 /// # Errors
 /// Fails with the CA's reason if it keeps retrying the challenge without success.
 pub(crate) async fn wait_for_validation(
     order: &mut Order,
     transport: &Transport,
-    challenge: ChallengeKind,
+    method: Method,
 ) -> Result<(), AcmeError> {
     let started_at = Instant::now();
     let mut pause = POLL_PAUSE_MIN;
     while order.state().status == OrderStatus::Pending {
         if started_at.elapsed() >= VALIDATION_RETRY_TIME_MAX
-            && let Some(reason) = validation_error(order, challenge).await
+            && let Some(reason) = validation_error(order, method).await
         {
-            return Err(AcmeError::Validation { challenge, reason });
+            return Err(method.failure(reason));
         }
         poll(order, transport, &mut pause).await?;
     }
@@ -245,12 +293,12 @@ pub(crate) async fn finalize(
 pub(crate) async fn certificate(
     order: &mut Order,
     transport: &Transport,
-    challenge: ChallengeKind,
+    method: Method,
 ) -> Result<String, AcmeError> {
     if order.state().status == OrderStatus::Invalid {
         let order_error = order.state().error.as_ref().map(detail);
-        return Err(match validation_error(order, challenge).await {
-            Some(reason) => AcmeError::Validation { challenge, reason },
+        return Err(match validation_error(order, method).await {
+            Some(reason) => method.failure(reason),
             None => {
                 AcmeError::Refusal(order_error.unwrap_or_else(|| "the order has expired".into()))
             }
@@ -288,14 +336,14 @@ pub(crate) fn describe(
     ))
 }
 
-/// Returns the CA's reason for failing the order's challenge of this kind, if it gives one.
-async fn validation_error(order: &mut Order, kind: ChallengeKind) -> Option<String> {
+/// Returns the CA's reason for failing the order's challenge for `method`, if it gives one.
+async fn validation_error(order: &mut Order, method: Method) -> Option<String> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await?.ok()?;
     let challenges = &authorization.refresh().await.ok()?.challenges;
     // A resumed order may have failed with another kind than the one that was last recorded.
     let is_relevant = |challenge: &&Challenge| {
-        challenge.r#type == type_of(kind) || challenge.status == ChallengeStatus::Invalid
+        challenge.r#type == method.challenge_type() || challenge.status == ChallengeStatus::Invalid
     };
     let mut relevant = challenges.iter().filter(is_relevant);
     relevant

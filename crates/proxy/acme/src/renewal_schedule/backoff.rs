@@ -124,23 +124,22 @@ impl NameRecord {
     /// Records that the attempt in progress has failed, and schedules the next one.
     pub fn fail(&mut self, error: &AcmeError, mut attempt: AttemptContext<'_>, now_ms: u64) {
         attempt.retry_after_ms = attempt.retry_after_ms.min(RETRY_AFTER_MS_MAX);
-        let backoff_ms = match error {
-            AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
-                let earlier_refusals = self.refusals;
-                self.refusals = earlier_refusals.saturating_add(1);
-                self.outages = 0;
-                pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
-            }
-            _ => {
-                // `outages` counts the attempts that got no decision from the CA. `begin` has
-                // counted the current attempt in advance, so that a restart of the load balancer
-                // cannot skip the backoff. Subtract that attempt to get the number of earlier ones.
-                let earlier_outages = self.outages.saturating_sub(1);
-                pause_after_ms(OUTAGE_PAUSES_MS, earlier_outages)
-            }
+        let backoff_ms = if error.is_refusal() {
+            let earlier_refusals = self.refusals;
+            self.refusals = earlier_refusals.saturating_add(1);
+            self.outages = 0;
+            pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
+        } else {
+            // `outages` counts the attempts that got no decision from the CA. `begin` has
+            // counted the current attempt in advance, so that a restart of the load balancer
+            // cannot skip the backoff. Subtract that attempt to get the number of earlier ones.
+            let earlier_outages = self.outages.saturating_sub(1);
+            pause_after_ms(OUTAGE_PAUSES_MS, earlier_outages)
         };
         let pause_asked_by_ca_ms = attempt.retry_after_ms;
         let mut pause_ms = backoff_ms.max(pause_asked_by_ca_ms);
+        // A failed DNS-01 validation needs none of this. Ports and clients say nothing about a TXT
+        // record, so it is never retried early, and the pauses alone stay within the CA's limit.
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
             // Pause at least until the CA's rate limit allows another validation. The subtraction

@@ -9,6 +9,7 @@
 
 mod ages;
 mod backoff;
+mod cleanup;
 mod early;
 mod ledger;
 mod renewal;
@@ -19,16 +20,18 @@ mod units;
 use std::collections::BTreeSet;
 
 use tribune_ordering::Order as _;
-use tribune_routes::table::is_dns_name;
+use tribune_routes::settings::DnsSettings;
 
 pub(crate) use self::ages::Ages;
 pub(crate) use self::backoff::NameRecord;
+pub(crate) use self::cleanup::PublishedRecords;
 use self::early::ReachabilityHints;
 pub(crate) use self::early::{AttemptContext, EarlyRetry};
 pub(crate) use self::ledger::{Ledger, OrderDelay, OrderKind};
 pub(crate) use self::renewal::IssuedCertificate;
 pub(crate) use self::units::DAY_MS;
 use crate::snapshot::Snapshot;
+use crate::wildcards::is_certificate_name;
 
 /// How long the KV keys of a host name are kept once the name needs no certificate anymore. The
 /// time counts from the expiry of its certificate or from the last attempt to order one, whichever
@@ -55,6 +58,8 @@ pub(crate) struct PlanInput<'a> {
     pub session: &'a str,
     /// The weekly limit on host names that get their first certificate.
     pub new_names_max: usize,
+    /// This balancer's `dns` blocks, which decide whose TXT records it can remove.
+    pub dns: &'a [DnsSettings],
     pub observations: &'a Observations,
 }
 
@@ -92,6 +97,8 @@ pub(crate) enum Step {
     Unlock,
     Renew,
     Order,
+    /// Removes the TXT records that an earlier attempt has left behind.
+    CleanUp,
     /// Asks the CA when to renew.
     Ask,
     /// Deletes the KV keys of a host name that needs no certificate anymore.
@@ -129,6 +136,7 @@ pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
         }
     }
     plan_orders(&mut plan, input, now_ms);
+    plan_cleanups(&mut plan, input, now_ms);
     plan_deletions(&mut plan, input, now_ms);
     plan.steps.order();
     plan
@@ -163,6 +171,18 @@ fn plan_orders<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
     }
 }
 
+/// Adds a step for each host name whose TXT records no running order is responsible for. The name
+/// need not be wanted anymore.
+fn plan_cleanups<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
+    for (name, published) in &input.snapshot.dns_records {
+        let has_provider =
+            is_certificate_name(name) && DnsSettings::find(input.dns, name).is_some();
+        if has_provider && !input.snapshot.orders.contains_key(name) {
+            plan.add(Step::CleanUp, name, published.value.due_ms(now_ms), now_ms);
+        }
+    }
+}
+
 /// Adds a step to `plan` for each host name that needs no certificate anymore. The step deletes the
 /// name's KV keys.
 ///
@@ -188,7 +208,7 @@ fn plan_deletions<'a>(plan: &mut Plan<'a>, input: &PlanInput<'a>, now_ms: u64) {
         let is_in_use = wanted.contains(name) || snapshot.orders.contains_key(name);
         // KV keys under an invalid DNS name were not written for one of our orders, so leave them
         // alone.
-        if is_abandoned && !is_in_use && is_dns_name(name) {
+        if is_abandoned && !is_in_use && is_certificate_name(name) {
             plan.add(Step::Forget, name, deletion_time_ms(&record.value), now_ms);
         }
     }

@@ -95,6 +95,12 @@ impl IssuedCertificate {
         self.renew_ms.min(self.not_after_ms - life_ms / 3)
     }
 
+    /// Returns the validity period in seconds since 1970.
+    pub fn validity_s(&self) -> Range<i64> {
+        let to_s = |time_ms: u64| i64::try_from(time_ms / 1000).unwrap_or(i64::MAX);
+        to_s(self.not_before_ms)..to_s(self.not_after_ms)
+    }
+
     /// Returns true once half of the time between the planned renewal and the expiry has passed.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         let halfway_ms = self.renew_ms.midpoint(self.not_after_ms);

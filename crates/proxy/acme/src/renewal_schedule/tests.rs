@@ -1,5 +1,9 @@
 //! The decisions, over weeks of simulated time.
 
+use std::time::Duration;
+
+use tribune_routes::settings::{DnsProvider, ProgramSettings, Propagation};
+
 use super::ledger::{
     CLIENT_RETRY_ORDERS_MAX, FIRST_ORDERS_MAX, NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS,
     RETRY_ORDERS_MAX,
@@ -47,6 +51,23 @@ fn failure(retry_after_ms: u64) -> AttemptContext<'static> {
     }
 }
 
+fn dns_block(domain: &str) -> DnsSettings {
+    DnsSettings {
+        domains: vec![domain.to_owned()],
+        provider: DnsProvider::Program(ProgramSettings {
+            program: "hook".to_owned(),
+            arguments: Vec::new(),
+        }),
+        resolvers: Vec::new(),
+        follows_cnames: false,
+        propagation: Propagation {
+            is_checked: false,
+            timeout: Duration::ZERO,
+            delay: Duration::ZERO,
+        },
+    }
+}
+
 /// The balancer has been running since the start, and its clock is right.
 fn steps(snapshot: &Snapshot, wanted: &[&str], now_ms: u64) -> Vec<String> {
     steps_after(snapshot, wanted, now_ms - START_MS, now_ms)
@@ -64,6 +85,7 @@ fn steps_after(snapshot: &Snapshot, wanted: &[&str], age_ms: u64, now_ms: u64) -
         snapshot,
         session: "own",
         new_names_max: 50,
+        dns: &[dns_block("dns.test")],
         observations,
     };
     let plan = plan(&input, now_ms);
@@ -522,4 +544,56 @@ fn times_from_a_clock_that_was_far_ahead_delay_no_order() {
         steps(&snapshot, &wanted, START_MS + 60 * DAY_MS),
         ["Renew old", "Order new"]
     );
+}
+
+#[test]
+fn txt_records_are_removed_once_no_order_needs_them_by_a_balancer_with_their_provider() {
+    let mut snapshot = Snapshot::default();
+    for name in [
+        "*.dns.test",
+        "busy.dns.test",
+        "failed.dns.test",
+        "other.test",
+    ] {
+        let published = Versioned::default();
+        snapshot.dns_records.insert(name.to_owned(), published);
+    }
+    let lock = OrderLock {
+        session: "another".to_owned(),
+        index: 1,
+        challenge: None,
+    };
+    snapshot.orders.insert("busy.dns.test".to_owned(), lock);
+    let failed = snapshot.dns_records.get_mut("failed.dns.test").unwrap();
+    failed.value.postpone(START_MS);
+
+    assert_eq!(steps(&snapshot, &[], START_MS), ["CleanUp *.dns.test"]);
+    // An order that is due comes first, because it may continue with the same record.
+    assert_eq!(
+        steps(&snapshot, &["*.dns.test"], START_MS + MINUTE_MS),
+        [
+            "Order *.dns.test",
+            "CleanUp *.dns.test",
+            "CleanUp failed.dns.test"
+        ]
+    );
+}
+
+#[test]
+fn failed_dns_validations_stay_within_the_limit_and_are_never_retried_early() {
+    let error = AcmeError::DnsValidation("no TXT record".to_owned());
+    let observations = Observations {
+        ports: [80, 443].into(),
+        visited: ["a.test".to_owned()].into(),
+        ..Observations::default()
+    };
+    let mut record = NameRecord::default();
+    let mut now_ms = START_MS;
+    while now_ms < START_MS + HOUR_MS {
+        record.begin(now_ms);
+        record.fail(&error, failure(0), now_ms);
+        assert_eq!(observations.early_retry("a.test", &record), None);
+        now_ms = record.retry_ms;
+    }
+    assert_eq!((record.refusals, record.challenge), (5, None));
 }

@@ -4,6 +4,7 @@
 //! Invariant: the keys here are those that the parsers accept, which `parsers` tests.
 
 mod checks;
+mod dns_challenges;
 mod front_doors;
 mod groups;
 mod key;
@@ -34,6 +35,7 @@ pub fn inner_keys() -> impl Iterator<Item = &'static BlockKey> {
         syncs::KEYS,
         load_balancers::KEYS,
         front_doors::KEYS,
+        dns_challenges::KEYS,
         routes::KEYS,
     ]
     .into_iter()

@@ -11,6 +11,7 @@ mod promises;
 mod properties;
 mod rules;
 mod scale;
+mod wildcards;
 
 use std::sync::Arc;
 

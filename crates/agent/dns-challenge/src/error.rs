@@ -1,0 +1,72 @@
+//! Why a TXT record cannot be published or removed. The messages appear in the log, in the KV store
+//! and in `tribune status`, so none of them contains a secret.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tribune_acme::DnsFailure;
+use tribune_cloud::CloudError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum DnsError {
+    #[error(transparent)]
+    Cloud(#[from] CloudError),
+    #[error("it has not finished within {0:?}")]
+    Timeout(Duration),
+    #[error("{0:?} is not a valid DNS name")]
+    InvalidName(String),
+    #[error("cannot look up the name server {server}: {cause}")]
+    UnknownServer { server: String, cause: io::Error },
+    #[error("the name server {server} does not answer: {cause}")]
+    NoAnswer {
+        server: SocketAddr,
+        cause: io::Error,
+    },
+    #[error("the response of the name server {0} is malformed")]
+    Malformed(SocketAddr),
+    #[error("the name server {server} answers {code} for {name}")]
+    Lookup {
+        server: SocketAddr,
+        name: String,
+        code: &'static str,
+    },
+    #[error("/etc/resolv.conf lists no name server: set resolvers in the dns block")]
+    NoResolver,
+    #[error("the CNAME records of {0} form a loop, or a chain that is too long")]
+    AliasLoop(String),
+    #[error("cannot find the zone that contains {0}")]
+    NoZone(String),
+    #[error("cannot find a name server of the zone {0}")]
+    NoNameServer(String),
+    #[error(
+        "{name} is not visible after {waited:?}: {reason}. Raise propagation_timeout, or set \
+         resolvers if this machine sees an internal version of the zone"
+    )]
+    NotVisible {
+        name: String,
+        waited: Duration,
+        reason: String,
+    },
+    #[error("tsig_key_file cannot be used: {0}")]
+    KeyFile(String),
+    #[error("the name server {server} refuses to update the zone {zone}: {reason}")]
+    UpdateRefused {
+        server: SocketAddr,
+        zone: String,
+        reason: &'static str,
+    },
+    #[error("the response of the name server {0} is not signed with the TSIG key")]
+    UnsignedResponse(SocketAddr),
+    #[error("cannot run {program:?}: {cause}")]
+    ProgramNotStarted { program: String, cause: io::Error },
+    /// `call` is the program with the arguments that Tribune has added.
+    #[error("`{call}` has failed ({outcome}). Its output is not logged, so run it to see why")]
+    ProgramFailed { call: String, outcome: String },
+}
+
+impl From<DnsError> for DnsFailure {
+    fn from(error: DnsError) -> DnsFailure {
+        DnsFailure(error.to_string())
+    }
+}
