@@ -12,9 +12,12 @@ from harness import Sandbox, fetch, free_port
 
 
 class Pebble:
-    """It validates on ports 80 and 443. `clients` trusts the certificates that it issues."""
+    """It validates on ports 80 and 443. `clients` trusts the certificates that it issues.
 
-    def __init__(self, sandbox: Sandbox, **settings: Any) -> None:
+    With `resolver`, it looks names up there instead of in its own name server.
+    """
+
+    def __init__(self, sandbox: Sandbox, *, resolver: str = "", **settings: Any) -> None:
         self.port, management, dns, self._dns_management = (free_port() for _ in range(4))
         self.directory = f"https://127.0.0.1:{self.port}/dir"
         self.ca_file = sandbox.directory / "pebble.pem"
@@ -40,7 +43,7 @@ class Pebble:
             "pebble",
             "pebble",
             f"-config={sandbox.write('pebble.json', json.dumps({'pebble': config}))}",
-            f"-dnsserver=127.0.0.1:{dns}",
+            f"-dnsserver={resolver or f'127.0.0.1:{dns}'}",
             # Without these it sleeps, refuses and skips validations at random.
             env={"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"},
         )

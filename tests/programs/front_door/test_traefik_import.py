@@ -1,0 +1,89 @@
+"""Balancers take over the certificates in Traefik's acme.json, so a switch needs no order."""
+
+import base64
+import json
+from pathlib import Path
+from typing import Any
+
+from authority import Pebble, self_signed
+from balancers import FIRST, HOST, SECOND, handshake, keys, problems, register, start
+from cryptography import x509
+from dns_challenges import WILDCARD, assert_kept_secret, run_lego
+from name_servers import RESOLVER, Bind
+
+from harness import Sandbox, dev_agent, eventually
+
+DEEP_HOSTS = ("a.eu.example.test", "b.eu.example.test")
+
+
+def order_with_lego(sandbox: Sandbox, pebble: Pebble, bind: Bind, key: str, *names: str) -> Path:
+    """Traefik orders through lego, so this gives keys and chains in Traefik's formats."""
+    env = {
+        "RFC2136_NAMESERVER": RESOLVER,
+        "RFC2136_TSIG_KEY": "hmac-sha256",
+        "RFC2136_TSIG_ALGORITHM": "hmac-sha256.",
+        "RFC2136_TSIG_SECRET": bind.secret(),
+        "RFC2136_SEQUENCE_INTERVAL": "1",
+    }
+    domains = [f"--domains={name}" for name in names]
+    run_lego(sandbox, pebble, "rfc2136", env, f"--key-type={key}", *domains)
+    return sandbox.directory / f"lego/certificates/{names[0].replace('*', '_')}.crt"
+
+
+def resolver(account_url: str, chain_file: Path, *names: str) -> dict[str, Any]:
+    certificate = {
+        "domain": {"main": names[0], "sans": names[1:]},
+        "certificate": base64.b64encode(chain_file.read_bytes()).decode(),
+        "key": base64.b64encode(chain_file.with_suffix(".key").read_bytes()).decode(),
+        "Store": "default",
+    }
+    registration = {"body": {"status": "valid"}, "uri": account_url}
+    account = {"Email": "ops@example.test", "Registration": registration, "KeyType": "4096"}
+    return {"Account": account, "Certificates": [certificate]}
+
+
+def serial_of(chain_file: Path) -> int:
+    return x509.load_pem_x509_certificate(chain_file.read_bytes()).serial_number
+
+
+def test_a_switch_needs_no_order_and_a_renewal_outlasts_the_file(sandbox: Sandbox) -> None:
+    agent, bind, pebble = dev_agent(sandbox), Bind(sandbox), Pebble(sandbox, resolver=RESOLVER)
+    wildcard = order_with_lego(sandbox, pebble, bind, "rsa2048", WILDCARD)
+    deep = order_with_lego(sandbox, pebble, bind, "ec256", *DEEP_HOSTS)
+    self_signed(sandbox, "staging", f"DNS:{HOST}", days=9000)
+    account = pebble.directory.replace("/dir", "/my-account/1")
+    resolvers = {
+        "dns": resolver(account, wildcard, WILDCARD),
+        "http": resolver(account, deep, *DEEP_HOSTS),
+        "staging": resolver("https://staging.test/1", sandbox.directory / "staging.pem", HOST),
+        "unused": {"Account": None, "Certificates": None},
+    }
+    text = "\ufeff" + json.dumps(resolvers, indent=2).replace("\n", "\r\n")
+    file = sandbox.write("acme.json", text)
+    expected = {HOST: serial_of(wildcard), **dict.fromkeys(DEEP_HOSTS, serial_of(deep))}
+
+    register(agent, *expected)
+    importer = start(agent, pebble, FIRST, dns=[bind.block()], import_traefik_file=str(file))
+    served = {host: int(handshake(FIRST, host, pebble.clients), 16) for host in expected}
+    assert served == expected
+    eventually(lambda: "the cluster has the certificates" in importer.process.log(), "the import")
+    assert "uses the CA at staging.test" in importer.process.log()
+    other = start(agent, pebble, SECOND, dns=[bind.block()])
+    assert {host: int(other.wait_for_serial(host), 16) for host in expected} == expected
+    assert (pebble.orders(), problems(agent), keys(agent, "/ledger")) == (2, [], [])
+    assert WILDCARD in agent.run("lb", "routes").stdout
+
+    # Each name of an imported certificate is renewed by itself.
+    renewed_host, kept_host = DEEP_HOSTS
+    old = importer.serial(renewed_host)
+    agent.run("kv", "delete", *keys(agent, f"/names/{renewed_host}"))
+    new = importer.wait_for_serial(renewed_host, after=old)
+    importer.process.stop()
+    importer.process.start()
+    eventually(lambda: importer.process.log().count("the cluster has the certificates") == 2)
+    for balancer in (importer, other):
+        assert balancer.wait_for_serial(renewed_host, after=old) == new
+        assert balancer.serial(kept_host) == old
+    assert pebble.orders() == 3
+    assert file.read_bytes() == text.encode()
+    assert_kept_secret(agent, bind.secret())
