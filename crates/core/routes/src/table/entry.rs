@@ -9,7 +9,7 @@ use tribune_balancer_core::matcher::host;
 use tribune_ordering::CollectOrdered as _;
 
 use super::conflicts::{Candidate, Standing, TlsFirst};
-use crate::model::{Origin, Route, Transport};
+use crate::model::Route;
 use crate::settings::{Claim, Listener, Settings};
 
 #[derive(Debug)]
