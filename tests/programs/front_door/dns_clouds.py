@@ -62,6 +62,8 @@ class Service(Protocol):
     secret: str
     settings: dict[str, str]
     lego_env: dict[str, str]
+    # True to list another zone of the same name first, on a page of its own if there are pages.
+    has_decoy: bool
 
     def respond(self, request: Request) -> Reply: ...
 
@@ -77,6 +79,7 @@ class Cloudflare:
         self._records: dict[str, dict[str, Any]] = {}
         self._create({"type": "TXT", "name": CHALLENGE, "content": FOREIGN, "ttl": 1})
         self.settings = {"token_file": str(sandbox.write("token", f"{self.secret}\n"))}
+        self.has_decoy = False
         self.lego_env = {"CF_DNS_API_TOKEN": self.secret}
 
     def respond(self, request: Request) -> Reply:
@@ -84,8 +87,9 @@ class Cloudflare:
             return self._error(403, 10000, f"Invalid {request.headers['Authorization']}")
         records = f"/client/v4/zones/{self._ZONE_ID}/dns_records"
         if request.route == "GET /client/v4/zones":
-            zone = {"id": self._ZONE_ID, "name": "example.test"}
-            return self._list([zone] if request.query["name"] == zone["name"] else [])
+            zone = {"id": self._ZONE_ID, "name": "example.test", "status": "active"}
+            zones = [{**zone, "id": "old", "status": "moved"}, zone] if self.has_decoy else [zone]
+            return self._list(zones if request.query["name"] == zone["name"] else [])
         if request.route == f"GET {records}":
             assert request.query["type"] == "TXT"
             return self._list(self._named(request.query["name"]))
@@ -151,6 +155,7 @@ class GoogleCloud:
         }
         file = str(sandbox.write("account.json", json.dumps(account)))
         self.settings = {"credentials_file": file}
+        self.has_decoy = False
         self.lego_env = {"GCE_SERVICE_ACCOUNT_FILE": file, "GCE_POLLING_INTERVAL": "1"}
 
     def respond(self, request: Request) -> Reply:
@@ -163,6 +168,8 @@ class GoogleCloud:
                 for visibility in ("private", "public")
             ]
             is_found = request.query["dnsName"] == "example.test."
+            if self.has_decoy and "pageToken" not in request.query:
+                return 200, {"managedZones": zones[:1] if is_found else [], "nextPageToken": "2"}
             return 200, {"managedZones": zones if is_found else []}
         if request.route == f"GET {self._ZONES}/public/rrsets":
             assert request.query["type"] == "TXT"
@@ -250,6 +257,7 @@ class Route53:
         text = f"[default]\naws_access_key_id={self._KEY_ID}\naws_secret_access_key={self.secret}"
         file = str(sandbox.write("credentials", text))
         self.settings = {"credentials_file": file}
+        self.has_decoy = False
         self.lego_env = {"AWS_SHARED_CREDENTIALS_FILE": file, "AWS_REGION": "us-east-1"}
 
     def respond(self, request: Request) -> Reply:

@@ -90,6 +90,7 @@ def collide_first_changes(gateway: Gateway) -> None:
 def test_a_wildcard_and_its_domain_share_a_name_with_a_foreign_value(
     sandbox: Sandbox, bind: Bind, pebble: Pebble, gateway: Gateway, provider: str
 ) -> None:
+    gateway.service.has_decoy = True
     agent = dev_agent(sandbox)
     agent.env |= gateway.env
     collide_first_changes(gateway)

@@ -9,6 +9,7 @@ import re
 import signal
 import socket
 import sys
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -177,6 +178,8 @@ def test_an_agent_with_a_socket_unit_restarts_without_a_failed_request(site):
         manager.wait_for(503, ping, "the health endpoint to fail")
         # The open connection holds up the restart, but not the other clients.
         load.wait_for_calls(200)
+        # Long enough for the agent to have left its cluster completely.
+        time.sleep(10)
         assert pid_file.read_text() == old_pid
         assert finish(tunnel) == "web-1"
         wait_until_healthy(manager)

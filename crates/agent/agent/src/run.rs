@@ -557,6 +557,7 @@ impl Agent {
         self.reporting.shutdown().await;
         report_stop(&reloader.handle.api()).await;
         if must_leave {
+            reloader.load_balancers.freeze_routes();
             participant.cluster().leave().await;
             let Membership { lan, wan, .. } = &reloader.handle.api().membership;
             tokio::join!(lan.leave(), wan.leave());

@@ -86,7 +86,9 @@ impl Api {
                 ..self.call(FIND_ZONE_ACTION, &path)
             };
             let zones: Listing<Zone> = call.json().await?;
-            if let Some(zone) = zones.result.into_iter().next() {
+            // An account may also have a pending or moved zone with the same name.
+            let candidates = zones.result.into_iter();
+            if let Some(zone) = candidates.min_by_key(|zone| zone.status != "active") {
                 return Ok(zone.id);
             }
         }
@@ -159,6 +161,7 @@ struct Listing<T> {
 #[serde(default)]
 struct Zone {
     id: String,
+    status: String,
 }
 
 #[derive(Default, Deserialize)]

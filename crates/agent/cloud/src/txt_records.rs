@@ -145,16 +145,22 @@ pub(crate) async fn change_set(
 }
 
 async fn wait_until_applied(zone: &impl SetZone, change_id: &str) -> Result<(), CloudError> {
-    for _ in 0..STATUS_REQUESTS_MAX {
-        if zone.is_applied(change_id).await? {
-            return Ok(());
-        }
-        sleep(STATUS_PAUSE).await;
-    }
-    Err(CloudError::Failed {
+    let still_pending = || CloudError::Failed {
         action: CHANGE_ACTION,
         cause: CallError::StillPending,
-    })
+    };
+    let mut last_error = still_pending();
+    for _ in 0..STATUS_REQUESTS_MAX {
+        last_error = match zone.is_applied(change_id).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => still_pending(),
+            Err(denied @ CloudError::Denied { .. }) => return Err(denied),
+            // The change goes on, even if one request for its status fails.
+            Err(error) => error,
+        };
+        sleep(STATUS_PAUSE).await;
+    }
+    Err(last_error)
 }
 
 /// Rewords the error for throttling, whose advice concerns only cloud auto-join.
@@ -203,6 +209,10 @@ mod tests {
         async fn is_applied(&self, _change_id: &str) -> Result<bool, CloudError> {
             let pending = self.pending_statuses.get();
             self.pending_statuses.set(pending.saturating_sub(1));
+            // The last request before the change is applied fails.
+            if pending == 1 {
+                return Err(CloudError::NoMatch);
+            }
             Ok(pending == 0)
         }
     }

@@ -12,8 +12,11 @@ use tribune_cloud::CloudError;
 pub enum DnsError {
     #[error(transparent)]
     Cloud(#[from] CloudError),
-    #[error("it has not finished within {0:?}")]
-    Timeout(Duration),
+    #[error("{action} has taken longer than {time_max:?}")]
+    Timeout {
+        action: &'static str,
+        time_max: Duration,
+    },
     #[error("{0:?} is not a valid DNS name")]
     InvalidName(String),
     #[error("cannot look up the name server {server}: {cause}")]

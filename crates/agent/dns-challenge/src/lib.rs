@@ -70,7 +70,12 @@ impl DnsSolver for Providers {
                 return Ok(name.to_owned());
             }
             let resolver = Resolver::new(&settings.resolvers)?;
-            Ok(within(ALIASES_TIME_MAX, resolver.final_name(name)).await?)
+            Ok(within(
+                ALIASES_TIME_MAX,
+                "following the CNAME records",
+                resolver.final_name(name),
+            )
+            .await?)
         })
     }
 
@@ -119,13 +124,14 @@ async fn change(
         }
         Ok(())
     };
-    within(CHANGE_TIME_MAX, work).await
+    within(CHANGE_TIME_MAX, "changing the TXT record", work).await
 }
 
 async fn within<T>(
     time_max: Duration,
+    action: &'static str,
     work: impl Future<Output = Result<T, DnsError>>,
 ) -> Result<T, DnsError> {
     let outcome = timeout(time_max, work).await;
-    outcome.unwrap_or(Err(DnsError::Timeout(time_max)))
+    outcome.unwrap_or(Err(DnsError::Timeout { action, time_max }))
 }

@@ -1,11 +1,14 @@
-//! Asks recursive DNS servers where a TXT record belongs: at which name, in which zone, and on
-//! which name servers. It never asks them for the record itself, because they would remember that
-//! it is missing.
+//! Finds out where a TXT record belongs: at which name, in which zone, and on which name servers.
+//!
+//! A recursive server remembers that a name is missing, and the CA may use the same server. So the
+//! questions about the record's own name go to the zone's name servers, if they can be reached.
 
 use std::iter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use tribune_client::outside::read_text;
 
 use crate::error::DnsError;
@@ -18,10 +21,13 @@ const SYSTEM_FILE: &str = "/etc/resolv.conf";
 const ALIASES_MAX: usize = 8;
 /// Limits the name servers of a zone that are asked. Even the root zone has only 13.
 const NAME_SERVERS_MAX: usize = 16;
+/// How long the name servers of a zone may take, before a recursive server is asked instead.
+const NAME_SERVERS_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Resolver {
     /// The servers in the order in which they are asked.
     servers: Vec<SocketAddr>,
+    name_server_port: u16,
 }
 
 /// An authoritative server of a zone.
@@ -40,33 +46,50 @@ impl Resolver {
         } else {
             servers.to_vec()
         };
-        Ok(Resolver { servers })
+        Ok(Resolver {
+            servers,
+            name_server_port: DNS_PORT,
+        })
     }
 
     /// Returns the name at the end of the CNAME records of `name`, or else `name` itself.
     pub async fn final_name(&self, name: &str) -> Result<String, DnsError> {
-        let Some(mut target) = self.cname(name).await? else {
-            return Ok(name.to_owned());
-        };
-        // A wildcard such as `*.example.org CNAME lb.cloud.test` also answers for the challenge's
-        // name, although its target is not meant for the record. A TXT record at the name itself
-        // overrides the wildcard. Recognize this case by a sibling name that cannot exist.
-        let parent = name.split_once('.').map_or(name, |(_, parent)| parent);
-        let sibling = format!("_absent-{:04x}.{parent}", exchange::new_id());
-        if self.cname(&sibling).await?.as_ref() == Some(&target) {
-            return Ok(name.to_owned());
-        }
-        for _ in 0..ALIASES_MAX {
-            match self.cname(&target).await? {
-                Some(next) => target = next,
-                None => return Ok(target),
+        let mut current = name.to_owned();
+        for _ in 0..=ALIASES_MAX {
+            match self.own_cname(&current).await? {
+                Some(target) => current = target,
+                None => return Ok(current),
             }
         }
         Err(DnsError::AliasLoop(name.to_owned()))
     }
 
-    /// Returns the name of the innermost zone that contains `name`.
-    pub async fn zone<'a>(&self, name: &'a str) -> Result<String, DnsError> {
+    /// Returns the target of a CNAME record, unless that record is a wildcard.
+    async fn own_cname(&self, name: &str) -> Result<Option<String>, DnsError> {
+        let Some(target) = self.cname(name).await? else {
+            return Ok(None);
+        };
+        // A wildcard such as `*.example.org CNAME lb.cloud.test` also answers for this name,
+        // although its target is not meant for the record. A TXT record at the name itself
+        // overrides the wildcard. Recognize this case by a sibling name that cannot exist.
+        let sibling = format!("_absent-{:04x}.{}", exchange::new_id(), parent_of(name));
+        let is_wildcard = self.cname(&sibling).await?.as_ref() == Some(&target);
+        Ok((!is_wildcard).then_some(target))
+    }
+
+    /// Returns the name of the innermost zone that contains `name`, which may not exist yet.
+    pub async fn zone(&self, name: &str) -> Result<String, DnsError> {
+        let response = self.ask_without_caching(name, RecordType::SOA).await?;
+        if response
+            .records_of(name)
+            .any(|data| *data == RecordData::Soa)
+        {
+            return Ok(name.to_owned());
+        }
+        self.zone_of_existing(parent_of(name)).await
+    }
+
+    async fn zone_of_existing<'a>(&self, name: &'a str) -> Result<String, DnsError> {
         let parent = |name: &&'a str| name.split_once('.').map(|(_, parent)| parent);
         for candidate in iter::successors(Some(name), parent) {
             let response = self.ask(candidate, RecordType::SOA).await?;
@@ -81,7 +104,10 @@ impl Resolver {
     /// Returns the name servers of the zone that contains `name`. A server without an address is
     /// left out, but the list is never empty.
     pub async fn name_servers(&self, name: &str) -> Result<Vec<NameServer>, DnsError> {
-        let zone = self.zone(name).await?;
+        self.name_servers_of_zone(self.zone(name).await?).await
+    }
+
+    async fn name_servers_of_zone(&self, zone: String) -> Result<Vec<NameServer>, DnsError> {
         let response = self.ask(&zone, RecordType::NS).await?;
         let mut servers = Vec::new();
         for data in response.records_of(&zone).take(NAME_SERVERS_MAX) {
@@ -111,18 +137,48 @@ impl Resolver {
             .answers
             .iter()
             .find_map(|record| match record.data {
-                RecordData::Address(address) => Some(SocketAddr::new(address, DNS_PORT)),
+                RecordData::Address(address) => {
+                    Some(SocketAddr::new(address, self.name_server_port))
+                }
                 _ => None,
             })
     }
 
     async fn cname(&self, name: &str) -> Result<Option<String>, DnsError> {
-        let response = self.ask(name, RecordType::CNAME).await?;
+        let response = self.ask_without_caching(name, RecordType::CNAME).await?;
         let target = response.records_of(name).find_map(|data| match data {
             RecordData::Cname(target) => Some(target.clone()),
             _ => None,
         });
         Ok(target)
+    }
+
+    /// Asks the name servers of the parent's zone, and a recursive server only if they fail.
+    async fn ask_without_caching(
+        &self,
+        name: &str,
+        record_type: RecordType,
+    ) -> Result<Response, DnsError> {
+        let asking = self.ask_name_servers(name, record_type);
+        match timeout(NAME_SERVERS_TIME_MAX, asking).await {
+            Ok(Some(response)) => Ok(response),
+            _ => self.ask(name, record_type).await,
+        }
+    }
+
+    async fn ask_name_servers(&self, name: &str, record_type: RecordType) -> Option<Response> {
+        let zone = self.zone_of_existing(parent_of(name)).await.ok()?;
+        for server in self.name_servers_of_zone(zone).await.ok()? {
+            for address in server.addresses {
+                if let Ok(response) = exchange::ask(address, name, record_type).await
+                    && response.is_authoritative
+                    && response.is_conclusive()
+                {
+                    return Some(response);
+                }
+            }
+        }
+        None
     }
 
     /// Returns the first conclusive response, or else the failure of the last server.
@@ -141,6 +197,10 @@ impl Resolver {
         }
         Err(last_error)
     }
+}
+
+fn parent_of(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(_, parent)| parent)
 }
 
 /// Returns the servers that the text of `/etc/resolv.conf` lists. Source: resolv.conf(5).
@@ -169,6 +229,7 @@ mod tests {
             "*.wild.test CNAME lb.cloud.test",
             "own.wild.test CNAME second.other.test",
             "c.loop.test CNAME c.loop.test",
+            "c.hop.test CNAME hop.wild.test",
         ])
         .await;
         let resolver = Resolver::new(&[server.address]).unwrap();
@@ -177,6 +238,7 @@ mod tests {
             ("c.moved.test", Some("second.other.test")),
             ("c.wild.test", Some("c.wild.test")),
             ("own.wild.test", Some("second.other.test")),
+            ("c.hop.test", Some("hop.wild.test")),
             ("c.loop.test", None),
         ] {
             let found = resolver.final_name(name).await;
@@ -205,6 +267,36 @@ mod tests {
         assert_eq!(found, ["inner.a.test [127.0.0.9:53]"]);
         let error = resolver.zone("c.b.test").await.unwrap_err();
         assert!(matches!(error, DnsError::NoZone(_)), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_name_of_the_record_is_looked_up_at_the_name_servers() {
+        let name_server = MockServer::start(&["c.a.test CNAME fresh.a.test"]).await;
+        let recursive = MockServer::start(&[
+            "a.test SOA",
+            "a.test NS ns.a.test",
+            "ns.a.test A 127.0.0.1",
+            "c.a.test CNAME cached.a.test",
+            "fresh.a.test SOA",
+        ])
+        .await;
+        let resolver = Resolver {
+            servers: vec![recursive.address],
+            name_server_port: name_server.address.port(),
+        };
+        assert_eq!(
+            resolver.final_name("c.a.test").await.unwrap(),
+            "fresh.a.test"
+        );
+        assert_eq!(resolver.zone("fresh.a.test").await.unwrap(), "a.test");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_server_is_found_among_any_other_lines(before: String, address: IpAddr) {
+            let servers = system_servers(&format!("{before}\nnameserver {address}"));
+            proptest::prop_assert_eq!(servers.last(), Some(&SocketAddr::new(address, DNS_PORT)));
+        }
     }
 
     #[test]

@@ -65,13 +65,13 @@ struct KeyFile<'a> {
 
 impl<'a> KeyFile<'a> {
     fn parse(text: &'a str) -> KeyFile<'a> {
-        let is_separator = |letter: char| letter.is_whitespace() || "{};\"".contains(letter);
-        let words: Vec<&str> = text
-            .lines()
-            .filter(|line| !is_comment(line.trim()))
-            .flat_map(|line| line.split(is_separator))
-            .filter(|word| !word.is_empty())
-            .collect();
+        // A secret in Base64 may start with two slashes, like a comment.
+        let words = match text.trim() {
+            secret if !secret.is_empty() && !secret.contains(char::is_whitespace) => {
+                vec![secret.trim_matches('"')]
+            }
+            statement => words_of(statement),
+        };
         match words.as_slice() {
             [secret] => KeyFile {
                 secret: Some(secret),
@@ -88,9 +88,28 @@ impl<'a> KeyFile<'a> {
     }
 }
 
-/// A secret in Base64 may start with two slashes too, so a comment needs a space after them.
-fn is_comment(line: &str) -> bool {
-    line.starts_with('#') || line.starts_with("// ")
+/// Splits a statement into its words and quoted strings, and leaves out the comments.
+fn words_of(text: &str) -> Vec<&str> {
+    let is_separator = |letter: char| letter.is_whitespace() || "{};".contains(letter);
+    let mut words = Vec::new();
+    let mut rest = text.trim_start_matches(is_separator);
+    while !rest.is_empty() {
+        let after = if rest.starts_with('#') || rest.starts_with("//") {
+            rest.split_once('\n').unwrap_or_default().1
+        } else if let Some(comment) = rest.strip_prefix("/*") {
+            comment.split_once("*/").unwrap_or_default().1
+        } else {
+            let split = match rest.strip_prefix('"') {
+                Some(quoted) => quoted.split_once('"'),
+                None => rest.split_once(is_separator),
+            };
+            let (word, after) = split.unwrap_or((rest, ""));
+            words.push(word);
+            after
+        };
+        rest = after.trim_start_matches(is_separator);
+    }
+    words
 }
 
 fn hmac_of(algorithm: TsigAlgorithm) -> hmac::Algorithm {
@@ -123,11 +142,28 @@ pub(crate) mod tests {
         for (text, key_name, name, algorithm) in [
             (statement, None, "acme", "hmac-sha512"),
             (statement, Some("other"), "other", "hmac-sha512"),
+            (
+                "//x\nkey a { /* y */ algorithm hmac-sha1; secret \"//hushAA\"; }; # z",
+                None,
+                "a",
+                "hmac-sha1",
+            ),
             ("//hushAA\n", Some("acme"), "acme", "hmac-sha256"),
         ] {
             let key = TsigKey::parse(text, &settings(key_name)).unwrap();
             assert_eq!(key.name, encode_name(name).unwrap());
             assert_eq!(key.algorithm, encode_name(algorithm).unwrap());
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_gives_a_key_or_an_error_without_the_secret(
+            text in "(key|algorithm|secret|hush|hmac-sha1|[ {};\"#/*é\n]){0,20}",
+        ) {
+            if let Err(error) = TsigKey::parse(&text, &settings(None)) {
+                proptest::prop_assert!(!error.to_string().contains("hush"));
+            }
         }
     }
 

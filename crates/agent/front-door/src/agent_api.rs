@@ -1,5 +1,7 @@
 //! How a load balancer reaches an agent: within the agent's process, or over HTTP.
 
+use std::sync::Arc;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -75,8 +77,7 @@ pub trait AgentApi: Send + Sync {
 
 /// An agent in another process.
 pub struct RemoteAgent {
-    client: Client,
-    token: CurrentToken,
+    token: Arc<CurrentToken>,
     queries: QueryLimit,
     outcomes: Outcomes,
 }
@@ -92,8 +93,7 @@ impl RemoteAgent {
     /// `outcomes` are those of this process, which it reports through the agent.
     pub fn new(client: Client, outcomes: Outcomes) -> RemoteAgent {
         RemoteAgent {
-            token: CurrentToken::new(client.clone()),
-            client,
+            token: Arc::new(CurrentToken::new(client)),
             queries: QueryLimit::default(),
             outcomes,
         }
@@ -146,7 +146,8 @@ impl AgentApi for RemoteAgent {
 
     fn cluster(&self) -> tribune_acme::Cluster {
         let outcomes = self.outcomes.clone();
-        tribune_acme::Cluster::of_client(self.client.clone())
+        let token = self.token.clone();
+        tribune_acme::Cluster::of_current_client(move || token.client())
             .with_report_keys_if(move || outcomes.are_reports_refused())
     }
 }

@@ -69,8 +69,7 @@ pub(crate) fn load(
     balancer: tribune_balancer::LoadBalancer,
     location: Instance,
 ) -> Result<Config, Failure> {
-    crate::certificates::check_acme(&settings)
-        .map_err(|error| format!("load_balancer: {error}"))?;
+    crate::certificates::check_acme(&settings)?;
     let config = Config::load(settings, balancer, location);
     Ok(config.map_err(|error| format!("load_balancer: {error}"))?)
 }

@@ -59,6 +59,8 @@ pub struct FrontDoor {
     certificate_work: CertificateWork,
     /// The task that saves the routes in `data_dir`.
     writer: JoinSet<()>,
+    /// The tasks that keep the routes and their instances in step with the catalog.
+    catalog_tasks: JoinSet<()>,
     background_tasks: JoinSet<()>,
 }
 
@@ -207,15 +209,15 @@ impl FrontDoor {
         if let Some(saved) = ready.saved.clone() {
             writer.spawn(boxed(saved.keep_writing()));
         }
-        let mut background_tasks = JoinSet::new();
-        background_tasks.spawn(boxed(backends::follow_all(
+        let mut catalog_tasks = JoinSet::new();
+        catalog_tasks.spawn(boxed(backends::follow_all(
             edge.clone(),
             api.clone(),
             identity.subscribe(),
             progress.updates.clone(),
             ready.saved,
         )));
-        background_tasks.spawn(boxed(tags::follow(
+        catalog_tasks.spawn(boxed(tags::follow(
             edge.clone(),
             api.clone(),
             scope.subscribe(),
@@ -234,7 +236,8 @@ impl FrontDoor {
             data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
             writer,
-            background_tasks,
+            catalog_tasks,
+            background_tasks: JoinSet::new(),
         };
         // Start the ACME client before accepting connections, so that even the first TLS handshake
         // waits for a certificate that is being ordered.
@@ -311,6 +314,11 @@ impl FrontDoor {
         if let Some(saved) = &self.progress.saved {
             saved.close();
         }
+    }
+
+    /// Keeps the current routes and instances from now on, whatever happens in the catalog.
+    pub fn freeze_routes(&mut self) {
+        self.catalog_tasks.abort_all();
     }
 
     /// Gives each listener a new proxy on the same socket. The earlier proxies are left for

@@ -21,7 +21,7 @@ use tribune_routes::settings::Settings;
 use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, CatalogEvent, Reader};
-use crate::saved::{LIVE_WAIT, SavedCatalog, TagSelection};
+use crate::saved::{AGENT_WAIT_MAX, SavedCatalog, TagSelection};
 use crate::update_failures::UpdateFailures;
 
 /// The reader of the catalog pauses while this many updates are waiting.
@@ -102,7 +102,7 @@ pub(crate) async fn follow(
         mirror: Mirror::default(),
         routes_kept_until: HashMap::new(),
         is_hidden: false,
-        restore_at: Some(Instant::now() + LIVE_WAIT),
+        restore_at: Some(Instant::now() + AGENT_WAIT_MAX),
         is_restored: false,
     };
     loop {

@@ -17,6 +17,7 @@ use tribune_state::acl::AgentTokens;
 const CHECK_TIME_MAX: Duration = Duration::from_secs(3);
 /// A cheap read that needs no permission, and that only an unknown token makes the agent refuse.
 const CHECK_PATH: &str = "/v1/health/service/consul";
+const TOO_MANY_REQUESTS: u16 = 429;
 
 /// The token with which a balancer reads the catalog.
 pub(crate) struct CurrentToken {
@@ -91,7 +92,7 @@ impl CurrentToken {
             }
             return false;
         }
-        // While the servers are down, the agent cannot tell whether the token exists.
-        answer.status < 500
+        // While the servers are down or overloaded, the agent cannot tell whether the token exists.
+        answer.status < 500 && answer.status != TOO_MANY_REQUESTS
     }
 }

@@ -126,8 +126,10 @@ pub(crate) async fn run(
             "it has not completed the order in time".to_owned(),
         )),
     };
-    // If the records cannot be removed now, they stay listed, and a later step removes them.
-    if let Some(records) = &attempt.dns_records
+    // A new certificate must not wait for the DNS provider. Its records stay listed, like those
+    // that cannot be removed now, and a later step removes them.
+    if outcome.is_err()
+        && let Some(records) = &attempt.dns_records
         && let Err(error) = records.remove_all().await
     {
         tracing::debug!(name, %error, "cannot update the list of TXT records");

@@ -46,6 +46,10 @@ impl TraefikFile {
         for (name, resolver) in resolvers {
             file.add_resolver(&name, resolver.unwrap_or_default(), directory, now_s);
         }
+        if file.certificates.is_empty() {
+            file.warnings
+                .push("it has no certificate that can be used".to_owned());
+        }
         Ok(file)
     }
 
@@ -88,9 +92,11 @@ impl TraefikFile {
 // The following types contain private keys, so they do not implement `Debug`.
 
 #[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+#[serde(rename_all = "PascalCase")]
 struct Resolver {
     account: Option<Account>,
+    /// Traefik always writes this key, so it is required to tell this file from others.
+    #[serde(deserialize_with = "Option::deserialize")]
     certificates: Option<Vec<StoredCertificate>>,
 }
 
@@ -219,7 +225,13 @@ mod tests {
         let parse = |text| TraefikFile::parse(text, DIRECTORY, NOW_S).map(drop);
         assert_eq!(parse("\r\n"), Ok(()));
         let version_1 = r#"{"Email": "hush", "PrivateKey": "hush", "Certificates": []}"#;
-        for text in [version_1, r#"{"le": {"Certificates": "hush"}}"#, "hush"] {
+        let other_file = r#"{"log": {"level": "hush"}}"#;
+        for text in [
+            version_1,
+            other_file,
+            r#"{"le": {"Certificates": "hush"}}"#,
+            "hush",
+        ] {
             assert_eq!(parse(text), Err(FormatError { line: 1 }));
         }
     }

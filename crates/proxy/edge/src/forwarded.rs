@@ -35,6 +35,11 @@ pub(crate) fn earlier_hops(head: &Parts) -> impl Iterator<Item = IpAddr> {
     values.flat_map(|value| forwarded_addresses(value.as_bytes()))
 }
 
+/// True if the request has arrived with `X-Forwarded-For`.
+pub(crate) fn has_sent_hops(head: &Parts) -> bool {
+    head.extensions.get::<SentValues>().is_some()
+}
+
 /// True if the `X-Forwarded-For` header that an instance gets lists more than the balancer's peer.
 pub(crate) fn lists_several_hops(head: &Parts) -> bool {
     let hops = head.headers.get(X_FORWARDED_FOR);

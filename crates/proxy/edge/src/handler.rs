@@ -416,6 +416,8 @@ impl<'a> RequestHandler<'a> {
             AddressSource::Client => Some(self.client_ip),
             // An earlier step may have changed `X-Forwarded-For`, but the connection is certain.
             AddressSource::Peer => Some(self.session.addresses.client.ip()),
+            // Otherwise the balancer may have built `X-Forwarded-For` from a client's `Forwarded`.
+            _ if !forwarded::has_sent_hops(head) => None,
             _ => self.with_request(head, |request| source.address_of(request)),
         }
     }

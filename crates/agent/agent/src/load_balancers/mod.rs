@@ -410,6 +410,16 @@ impl LoadBalancers {
         }
     }
 
+    /// Call this before the agent leaves its cluster. That removes the agent's services from the
+    /// catalog, although the front doors must serve them until they have drained.
+    pub fn freeze_routes(&mut self) {
+        for running in &mut self.running {
+            if let Some(front_door) = running.balancer.as_front_door() {
+                front_door.door.freeze_routes();
+            }
+        }
+    }
+
     /// Prepares for [`LoadBalancers::stop`], so that the ports are unattended as briefly as
     /// possible. All balancers serve as usual for the longest `shutdown_delay`. The front doors
     /// then keep accepting while their open connections finish.

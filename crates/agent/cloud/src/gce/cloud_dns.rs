@@ -10,7 +10,7 @@ use tribune_routes::settings::GoogleCloudSettings;
 
 use super::account::Account;
 use super::key_file::KeyFile;
-use crate::call::Call;
+use crate::call::{Call, PAGES_MAX};
 use crate::environment::Environment;
 use crate::error::{CallError, CloudError};
 use crate::log::SearchLog;
@@ -93,15 +93,30 @@ impl Api {
     /// Returns the name of the innermost public zone that contains the record.
     async fn find_zone(&self, change: TxtChange<'_>) -> Result<String, CloudError> {
         for name in change.possible_zones() {
-            let path = format!("?{}", query(&[("dnsName", &format!("{name}."))]));
-            let call = self.call(FIND_ZONE_ACTION, "dns.managedZones.list", &path);
-            let list: ZoneList = call.json().await?;
-            let mut zones = list.managed_zones.into_iter();
-            if let Some(zone) = zones.find(|zone| zone.visibility == Visibility::Public) {
-                return Ok(zone.name);
+            if let Some(zone) = self.public_zone(name).await? {
+                return Ok(zone);
             }
         }
         Err(CloudError::NoZone(change.name.to_owned()))
+    }
+
+    async fn public_zone(&self, dns_name: &str) -> Result<Option<String>, CloudError> {
+        let filter = format!("?{}", query(&[("dnsName", &format!("{dns_name}."))]));
+        let mut path = filter.clone();
+        for _ in 0..PAGES_MAX {
+            let call = self.call(FIND_ZONE_ACTION, "dns.managedZones.list", &path);
+            let list: ZoneList = call.json().await?;
+            let mut zones = list.managed_zones.into_iter();
+            let public = zones.find(|zone| zone.visibility == Visibility::Public);
+            if public.is_some() || list.next_page_token.is_empty() {
+                return Ok(public.map(|zone| zone.name));
+            }
+            path = format!(
+                "{filter}&{}",
+                query(&[("pageToken", &list.next_page_token)])
+            );
+        }
+        Ok(None)
     }
 
     /// Builds a request. `path` is appended to the URL of the project's zones.
@@ -161,6 +176,7 @@ impl SetZone for ManagedZone {
 #[serde(default, rename_all = "camelCase")]
 struct ZoneList {
     managed_zones: Vec<Zone>,
+    next_page_token: String,
 }
 
 #[derive(Default, Deserialize)]

@@ -2,7 +2,7 @@
 //! tags, so that it can restart while its agent or the servers are down.
 //!
 //! The tasks that follow the catalog record each answer here, and `keep_writing` saves the result
-//! in the background. After a restart, a task that gets no answer within `LIVE_WAIT` uses the copy.
+//! in the background. After a restart, a task that gets no answer within `AGENT_WAIT_MAX` uses the copy.
 //!
 //! Invariants: what the agent refuses to show is removed from the copy at once. Saved data never
 //! replaces an answer of the agent. A slow, full or damaged disk never affects a running balancer.
@@ -31,7 +31,7 @@ use crate::instances::InstanceSink;
 
 /// How long a starting balancer waits for the agent before it uses the saved copy. An agent that
 /// works answers sooner, even if it refuses the token. Requests are held meanwhile.
-pub(crate) const LIVE_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const AGENT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The pause after each write, so that a busy catalog does not keep the disk busy too.
 const WRITE_PAUSE: Duration = Duration::from_secs(10);
 /// How long a starting balancer waits for the disk, before it starts without the copy.
@@ -56,7 +56,7 @@ struct State {
     file: Option<SavedFile>,
     tagged: Option<TaggedServices>,
     /// True while the route table has the tagged services of the previous run.
-    are_tagged_restored: bool,
+    uses_saved_tagged_services: bool,
     /// The results of the previous run that no query has asked for yet.
     unclaimed: Vec<QueryResult>,
     /// The results of the running queries, by a number that each query gets.
@@ -110,7 +110,7 @@ impl SavedCatalog {
     /// True while the balancer uses any routes or instances from before its restart.
     pub fn is_in_use(&self) -> bool {
         let state = self.state();
-        state.are_tagged_restored || !state.restored_queries.is_empty()
+        state.uses_saved_tagged_services || !state.restored_queries.is_empty()
     }
 
     /// Returns the name of the datacenter in which the tagged services were read.
@@ -127,7 +127,7 @@ impl SavedCatalog {
         }
         let saved_rows = tagged.by_service.values().flatten();
         let rows = saved_rows.map(|SavedRow(row)| row.clone()).collect();
-        state.are_tagged_restored = true;
+        state.uses_saved_tagged_services = true;
         Some(rows)
     }
 
@@ -146,7 +146,7 @@ impl SavedCatalog {
             };
             set_services(&mut tagged, services);
             state.tagged = Some(tagged);
-            state.are_tagged_restored = false;
+            state.uses_saved_tagged_services = false;
         });
     }
 
@@ -169,7 +169,7 @@ impl SavedCatalog {
         }
         self.change(|state| {
             state.tagged = None;
-            state.are_tagged_restored = false;
+            state.uses_saved_tagged_services = false;
         });
         self.0.urgent.notify_one();
     }
@@ -238,6 +238,7 @@ impl SavedCatalog {
                 "a load balancer cannot save its routes, so it needs the servers at its next start"
             );
         }
+        // An empty change schedules another write.
         self.change(|_| {});
     }
 
@@ -287,10 +288,10 @@ pub(crate) struct RecordingSink<'a> {
 }
 
 impl RecordingSink<'_> {
-    /// Gives the backend its saved instances, unless the agent answers within `LIVE_WAIT`.
+    /// Gives the backend its saved instances, unless the agent answers within `AGENT_WAIT_MAX`.
     /// This must run in the same task as the query, so that no answer can arrive halfway through.
     pub async fn restore_if_unanswered(&self) {
-        sleep(LIVE_WAIT).await;
+        sleep(AGENT_WAIT_MAX).await;
         if self.has_answer.load(Relaxed) {
             return;
         }

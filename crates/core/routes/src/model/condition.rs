@@ -206,6 +206,17 @@ impl Condition {
         (self.is_bound_to_hosts() && !has_pattern).then_some(hosts)
     }
 
+    /// False if the condition matches no request for this host, which is in lower case.
+    pub fn may_match_host(&self, name: &str) -> bool {
+        match self {
+            Condition::Host(pattern) => host::matches(pattern, name),
+            Condition::HostRegex(pattern) => pattern.is_match(name),
+            Condition::All(parts) => parts.iter().all(|part| part.may_match_host(name)),
+            Condition::Any(parts) => parts.iter().any(|part| part.may_match_host(name)),
+            _ => true,
+        }
+    }
+
     /// True if the condition matches only the paths that it names.
     pub fn is_bound_to_paths(&self) -> bool {
         match self {

@@ -51,6 +51,12 @@ pub struct ErrorPages {
 pub struct StatusRange(RangeInclusive<u16>);
 
 impl Cors {
+    /// True if the step has nothing to say to a preflight request.
+    pub fn allows_nothing(&self) -> bool {
+        let lists = [&self.origins, &self.methods, &self.headers];
+        lists.iter().all(|list| list.is_empty()) && self.origin_patterns.is_empty()
+    }
+
     /// Returns the value of `Access-Control-Allow-Origin` for a request from `origin`, or `None` if
     /// that origin is not allowed.
     pub fn allowed_origin<'a>(&'a self, origin: &'a str) -> Option<&'a str> {

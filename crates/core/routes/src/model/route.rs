@@ -59,6 +59,12 @@ pub enum Priority {
     Fallback,
 }
 
+impl Priority {
+    pub fn outranks(self, other: Priority) -> bool {
+        self < other
+    }
+}
+
 /// The kind of traffic that a route handles: HTTP requests or whole TCP connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Transport {

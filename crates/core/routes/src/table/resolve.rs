@@ -290,7 +290,7 @@ impl Resolved {
             self.routes.insert(Arc::new(key), candidate);
         }
         for own in self.backends.values_mut() {
-            unions.extend(own);
+            unions.add_united_to(own);
         }
     }
 }
@@ -525,11 +525,11 @@ impl<'a> Resolver<'a> {
 
 /// A version may use another version's Traefik service only if some instance lends it.
 fn refuse_protected_targets(versions: &mut SortedMap<usize, ResolvedVersion>, service: &str) {
-    let is_lent = |key: &BackendKey| key.service == service && key.protection.is_none();
+    let is_borrowed = |key: &BackendKey| key.service == service && key.protection.is_none();
     let all = versions.values().flat_map(|version| &version.backends);
-    let lent: SortedSet<BackendKey> = all.filter(|key| is_lent(key)).cloned().collect();
+    let borrowed: SortedSet<BackendKey> = all.filter(|key| is_borrowed(key)).cloned().collect();
     for version in versions.values_mut() {
-        version.refuse_backends(|key| is_lent(key) && !lent.contains(key));
+        version.refuse_backends(|key| is_borrowed(key) && !borrowed.contains(key));
     }
 }
 

@@ -18,8 +18,8 @@ pub(super) struct Usage {
     tls_routes: ArcMap<String, isize>,
     /// Those that are [`is_unplaced_tls`].
     unplaced_tls_routes: isize,
-    /// The routes that need a client certificate, and whose hosts `hosts` cannot tell.
-    hostless_certificate_routes: isize,
+    /// The rules of the routes that need a client certificate, and whose hosts `hosts` cannot tell.
+    hostless_certificate_routes: ArcMap<Condition, isize>,
     /// The routes that accept TLS 1.2, and whose hosts `hosts` cannot tell.
     hostless_tls12_routes: isize,
     pub https_hosts: HttpsHosts,
@@ -71,7 +71,11 @@ impl Usage {
             }
             self.https_hosts.count(entry, step);
             if route.tls.needs_client_certificate && !has_simple_hosts(&route.condition) {
-                self.hostless_certificate_routes += step;
+                add(
+                    &mut self.hostless_certificate_routes,
+                    &route.condition,
+                    step,
+                );
             }
             let accepts_tls12 = route.transport.terminates_tls() && !route.tls.needs_tls13;
             if accepts_tls12 && !has_simple_hosts(&route.condition) {
@@ -128,7 +132,8 @@ impl Usage {
     /// The name is in lower case.
     pub fn asks_client_certificate(&self, name: &str) -> bool {
         let mut matching = self.matching_hosts(name);
-        self.hostless_certificate_routes > 0
+        let mut hostless = self.hostless_certificate_routes.iter();
+        hostless.any(|(condition, _)| condition.may_match_host(name))
             || matching.any(|usage| usage.with_client_certificate > 0)
     }
 

@@ -89,7 +89,12 @@ impl Cluster {
     }
 
     pub fn of_client(client: Client) -> Cluster {
-        Cluster::new(move |request| send_with_client(client.clone(), request))
+        Cluster::of_current_client(move || client.clone())
+    }
+
+    /// Asks `current` for the client of each request, so that its token can change.
+    pub fn of_current_client(current: impl Fn() -> Client + Send + Sync + 'static) -> Cluster {
+        Cluster::new(move |request| send_with_client(current(), request))
     }
 
     /// Sends a request. `wait` is how long the agent may block it, or zero for an ordinary request.

@@ -18,6 +18,9 @@ use super::headers::{add_to_vary, set};
 /// Returns the response to a preflight request, or `None` for any other request. A browser sends no
 /// credentials with a preflight request, so it must not depend on the steps that follow.
 pub(crate) fn answer_preflight(cors: &Cors, head: &Parts) -> Option<Reply> {
+    if cors.allows_nothing() {
+        return None;
+    }
     let origin = head.headers.get(ORIGIN)?;
     if head.method != Method::OPTIONS || !head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
         return None;

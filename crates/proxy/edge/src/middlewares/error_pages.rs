@@ -83,7 +83,8 @@ impl OriginalRequest {
 }
 
 /// Removes the headers that the steps after the error pages would have set or removed, so that a
-/// client cannot forge them. Returns `None` if those steps are not known.
+/// client cannot forge them. Returns `None` if a step has not been prepared. The headers are then
+/// unsafe to send.
 pub(crate) fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Option<()> {
     let mut is_after_pages = false;
     for step in chain.steps() {

@@ -211,3 +211,41 @@ async fn an_allow_list_tests_the_address_that_its_strategy_or_the_operator_choos
         );
     }
 }
+
+#[tokio::test]
+async fn an_ip_strategy_ignores_the_forwarded_header() {
+    let web = Echo::start("web").await;
+    let front = Front::start(json!({ "routes_from_tags": true, "trusted_proxies": ["127.0.0.1"] }));
+    let own = [
+        "traefik.http.routers.r.middlewares=m",
+        "traefik.http.middlewares.m.ipallowlist.sourcerange=192.0.2.1",
+        "traefik.http.middlewares.m.ipallowlist.ipstrategy.depth=1",
+    ];
+    front.register("web", &[web.row("web", &[&ROUTER[..], &own].concat())]);
+    assert_eq!(
+        front.get("a/", "forwarded: for=192.0.2.1").await.status,
+        403
+    );
+    assert_eq!(
+        front.get("a/", "x-forwarded-for: 192.0.2.1").await.status,
+        200
+    );
+}
+
+#[tokio::test]
+async fn a_middleware_that_allows_nothing_leaves_a_preflight_request_to_the_next() {
+    let web = Echo::start("web").await;
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let own = [
+        "traefik.http.routers.r.middlewares=vary,cors",
+        "traefik.http.middlewares.vary.headers.addvaryheader=true",
+        "traefik.http.middlewares.cors.headers.accesscontrolalloworiginlist=https://app",
+    ];
+    front.register("web", &[web.row("web", &[&ROUTER[..], &own].concat())]);
+    let preflight = "origin: https://app\naccess-control-request-method: PUT";
+    let reply = front.send("OPTIONS", "a/", preflight, "").await;
+    assert_eq!(
+        reply.header("access-control-allow-origin"),
+        Some("https://app")
+    );
+}

@@ -129,8 +129,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
     "load_balancer.tls_options" "map of blocks" "none"
         : "What a Traefik router with `tls.options=NAME` demands of its clients, such as \
            `tls_options { modern { min_version = \"1.3\" } }`. An entry accepts `min_version` and \
-           `client_certificate`. The entry `default` applies to the routers that name none. \
-           With `client_certificate`, it needs `load_balancer.traefik_https_needs_tls`.";
+           `client_certificate`. The entry `default` applies to the routers that name none, and \
+           can have `client_certificate` only with `load_balancer.traefik_https_needs_tls`.";
     "load_balancer.traefik_shared_from" "list of strings" "none"
         : "The services that share what their Traefik tags define, so that other services can use \
            it in their own tags, or `[\"*\"]` for all. This covers middlewares and backends, which \

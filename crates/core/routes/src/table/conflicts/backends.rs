@@ -1,9 +1,10 @@
-//! Keys the backends from tags by protections, so that a route reaches only the instances whose
-//! protections it applies. An instance belongs to three kinds of backends:
+//! Puts instances with different protections into different backends, so that a route reaches only
+//! the instances whose protections it applies. An instance belongs to three kinds of backends:
 //!
 //! - *Own* backends, with the instances that ask for the same protections.
 //! - *United* backends, if a route leads to instances with different protections.
-//! - *Lent* backends, for routers that use its Traefik service without defining it.
+//! - *Borrowed* backends, for routers that use its Traefik service without defining it. They have
+//!   no `ProtectionId`, and only unprotected instances or those of a shared service join them.
 
 use tribune_sorted::{SortedMap, SortedSet};
 
@@ -15,8 +16,8 @@ use crate::model::{Action, BackendKey, ProtectionId, Route, Split, Step};
 pub(in crate::table) struct Unions(SortedMap<BackendKey, SortedSet<BackendKey>>);
 
 /// Returns the backends that the instances of a version belong to, apart from united ones.
-/// `declared` are the keys in its tags. `is_shared` is true if the operator lets other services
-/// use them, whatever their protections are.
+/// `declared` are the keys in its tags. `is_shared` is true if `traefik_shared_from` lists the
+/// service.
 pub(in crate::table) fn of_version(
     declared: &[&BackendKey],
     id: ProtectionId,
@@ -84,8 +85,8 @@ impl Unions {
         }
         let mut groups = SortedMap::<(BackendKey, bool), Vec<Split>>::new();
         for split in std::mem::take(&mut forward.splits) {
-            let is_lent = split.backend.protection.is_none();
-            let group = (split.backend.without_protection(), is_lent);
+            let is_borrowed = split.backend.protection.is_none();
+            let group = (split.backend.without_protection(), is_borrowed);
             groups.entry(group).or_default().push(split);
         }
         let united = groups.into_values().filter_map(|group| self.add(&group));
@@ -93,7 +94,7 @@ impl Unions {
     }
 
     /// Adds the united backends to the other backends of a version.
-    pub fn extend(&self, backends: &mut Vec<BackendKey>) {
+    pub fn add_united_to(&self, backends: &mut Vec<BackendKey>) {
         let united = backends.iter().filter_map(|own| self.0.get(own)).flatten();
         let united: Vec<BackendKey> = united.cloned().collect();
         backends.extend(united);

@@ -4,9 +4,9 @@
 //! [`MatchKey`] are merged twice: `versions` merges those of one service, and `services` merges the
 //! results. At a request, `takeover` and `tls_first` say which matching routes are passed over.
 //!
-//! Invariant: a route leads only to instances whose own protections it applies. A protected route
-//! is passed over only together with all other routes of its service, or by the choice of its own
-//! version. So no request reaches an instance around the protections in its own tags.
+//! Invariant: no request bypasses the protections in an instance's tags. A route leads only to
+//! instances whose protections it applies. A request skips a protected route only if it skips the
+//! whole service (`takeover`), or if the same version has a router with `tls` for it (`tls_first`).
 
 pub(super) mod backends;
 mod protections;
@@ -42,7 +42,7 @@ pub(super) struct Candidate {
     pub standing: Standing,
     /// A fingerprint of the steps and the TLS options that the tags give the route, before it takes
     /// on the protections of other routes.
-    definition: u64,
+    definition_fingerprint: u64,
 }
 
 /// The facts that decide whether a matching route is passed over.
@@ -61,7 +61,7 @@ pub(crate) struct Standing {
 impl Candidate {
     pub fn new(route: Route) -> Candidate {
         Candidate {
-            definition: definition_of(&route),
+            definition_fingerprint: definition_of(&route),
             route,
             standing: Standing::default(),
         }

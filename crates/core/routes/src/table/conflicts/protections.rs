@@ -49,14 +49,14 @@ impl ProtectionProfile {
             };
         }
 
-        let mut route_prints = Vec::new();
+        let mut route_fingerprints = Vec::new();
         for (candidate, protections) in routes.iter().zip(&all) {
             let is_closed = candidate.route.is_closed();
-            route_prints.push(fingerprint(&(candidate.key(), protections, is_closed)));
+            route_fingerprints.push(fingerprint(&(candidate.key(), protections, is_closed)));
         }
-        route_prints.order();
+        route_fingerprints.order();
         ProtectionProfile {
-            id: ProtectionId(fingerprint(&(route_prints, has_unreadable_route))),
+            id: ProtectionId(fingerprint(&(route_fingerprints, has_unreadable_route))),
             is_uniform: false,
         }
     }
@@ -125,7 +125,8 @@ impl<'a> Protections<'a> {
 
 /// True if `route` has every kind of access restriction that `other` has, although perhaps for
 /// other users or addresses. An allow list keeps clients out too, so it stands in for a deny list.
-pub(super) fn restricts_like(route: &Route, other: &Route) -> bool {
+/// False if `other` is closed, because its restrictions are unknown.
+pub(super) fn has_restriction_kinds_of(route: &Route, other: &Route) -> bool {
     let is_like = |own: &Step, step: &Step| match step {
         Step::Allow(..) => matches!(own, Step::Allow(..)),
         Step::Deny(_) => matches!(own, Step::Allow(..) | Step::Deny(_)),

@@ -80,7 +80,7 @@ fn traefik_router(
             }
             continue;
         }
-        let is_same_router = rival.definition == leader.definition
+        let is_same_router = rival.definition_fingerprint == leader.definition_fingerprint
             && have_same_target(route, &leader.route)
             && can_share(route, &leader.route);
         if !is_same_router {

@@ -1,16 +1,19 @@
 //! Chooses among the routes that match a request. The route with the best rank gets the request.
-//! If that route is closed or has no healthy instance, a later one gets it only in place of a
-//! *replaced* service: one that shares a matching rule with a service that works. A path that is
-//! protected does not become public in this way, unless a route with the very same rule says so.
+//!
+//! If that route is closed or down, the next working route gets the request on two conditions:
+//!
+//! - The failed service is *replaced*: another service has a working route with the same rule as
+//!   one of its matching routes.
+//! - The next route restricts access in the same ways as the failed one, or has the same rule.
 
 use std::sync::Arc;
 
 use tribune_balancer_core::matcher::host;
 use tribune_sorted::{SortedMap, SortedSet};
 
-use super::protections::{Protections, restricts_like};
-use super::tls_first::is_plain_router;
-use crate::model::{Condition, Request};
+use super::protections::{Protections, has_restriction_kinds_of};
+use super::tls_first::is_router_without_tls;
+use crate::model::{Condition, Priority, Request};
 use crate::table::{Entry, Index};
 
 /// Returns the route that gets a request, among those that `matches` accepts.
@@ -43,7 +46,7 @@ fn find_among_all<'a>(
     // The best route of each service that would lose the request to `next`.
     let mut passed_over = SortedMap::new();
     for entry in competing.iter().take_while(|entry| !can_serve(entry)) {
-        let is_for_other_listener = entry.standing.is_unplaced && names_listener(next);
+        let is_for_other_listener = entry.standing.is_unplaced && has_explicit_listeners(next);
         for service in declarers(entry) {
             if leads_to(next, service) {
                 return Some(first);
@@ -54,17 +57,19 @@ fn find_among_all<'a>(
         }
     }
     let may_take_over = passed_over.iter().all(|(service, route)| {
-        let stays_protected = restricts_like(&next.route, route)
+        let stays_protected = has_restriction_kinds_of(&next.route, route)
             || is_same_rule(&next.route.condition, &route.condition, request.host);
         stays_protected && is_replaced(service, &matching, request.host)
     });
     Some(if may_take_over { next } else { first })
 }
 
-/// If a service names this listener in one route, then an unknown name in another of its routes
-/// must stand for another balancer's listener.
+/// Removes the routes that are meant for another balancer. If a service names this listener in one
+/// route, then an unknown listener name in another of its routes must belong to another balancer.
 fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry>> {
-    let placed = matching.iter().filter(|entry| names_listener(entry));
+    let placed = matching
+        .iter()
+        .filter(|entry| has_explicit_listeners(entry));
     let placed_services: SortedSet<&str> = placed.flat_map(|entry| declarers(entry)).collect();
     let is_for_other_listener = |entry: &Entry| {
         entry.standing.is_unplaced
@@ -74,33 +79,34 @@ fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry
     all.filter(|entry| !is_for_other_listener(entry)).collect()
 }
 
-/// Leaves out the routers that yield an HTTPS request to their version's router with `tls`. On its
-/// way there, the request also passes other unprotected routers without `tls`.
+/// Removes the routers without `tls` whose version prefers its router with `tls`. The unprotected
+/// routers without `tls` that rank below one of them go too, so that they do not catch the request.
 fn without_plain_http_routers<'a>(
     matching: &[&'a Arc<Entry>],
     request: &Request<'_>,
 ) -> Vec<&'a Arc<Entry>> {
     let mut competing = Vec::new();
-    let mut first_yielding = None;
+    let mut first_skipped_priority: Option<Priority> = None;
     for &entry in matching {
         let route = &entry.route;
         let tls_first = entry.standing.tls_first.as_ref();
-        if tls_first.is_some_and(|version| !version.chooses(route, request)) {
+        if tls_first.is_some_and(|preference| !preference.permits(route, request)) {
             if can_serve(entry) {
-                first_yielding.get_or_insert(route.priority);
+                first_skipped_priority.get_or_insert(route.priority);
             }
             continue;
         }
-        let is_on_way_to_tls = first_yielding.is_some_and(|priority| priority < route.priority);
-        let is_open = Protections::of(route).is_empty() && !route.is_closed();
-        if !(is_on_way_to_tls && is_plain_router(route) && is_open) {
+        let ranks_below_skipped =
+            first_skipped_priority.is_some_and(|priority| priority.outranks(route.priority));
+        let is_unprotected = Protections::of(route).is_empty() && !route.is_closed();
+        if !(ranks_below_skipped && is_router_without_tls(route) && is_unprotected) {
             competing.push(entry);
         }
     }
     competing
 }
 
-fn names_listener(entry: &Entry) -> bool {
+fn has_explicit_listeners(entry: &Entry) -> bool {
     !entry.route.listeners.is_empty()
 }
 

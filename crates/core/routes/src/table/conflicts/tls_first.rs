@@ -10,7 +10,7 @@ use tribune_ordering::Order as _;
 use tribune_sorted::SortedSet;
 
 use super::Candidate;
-use super::protections::{Protections, fingerprint, restricts_like};
+use super::protections::{Protections, fingerprint, has_restriction_kinds_of};
 use crate::model::{Effect, Origin, Problem, Request, Route, Step, Transport, Warning};
 use crate::settings::Settings;
 use crate::table::hosts::Hosts;
@@ -49,7 +49,7 @@ pub(in crate::table) fn prefer_tls_routers(
     let concerned = routes.iter().filter(|own| is_concerned(&own.route));
     let tls_first = TlsFirst::new(concerned.collect(), settings);
     for candidate in routes {
-        if is_plain_router(&candidate.route) && is_concerned(&candidate.route) {
+        if is_router_without_tls(&candidate.route) && is_concerned(&candidate.route) {
             candidate.standing.tls_first = Some(tls_first.clone());
         }
     }
@@ -75,7 +75,7 @@ fn contested_hosts(
         let plain_hosts = Hosts::of(plain);
         let mut is_hiding = false;
         for (secure, secure_hosts) in &tls_routers {
-            if plain.priority < secure.priority && plain_hosts.overlap(secure_hosts) {
+            if plain.priority.outranks(secure.priority) && plain_hosts.overlap(secure_hosts) {
                 contested.add(&plain_hosts.in_common_with(secure_hosts));
                 is_hiding = true;
             }
@@ -92,26 +92,26 @@ impl TlsFirst {
         candidates.order_by(|one, other| one.route.rank().cmp(&other.route.rank()));
 
         let mut routes = Vec::new();
-        let mut prints = Vec::new();
+        let mut fingerprints = Vec::new();
         for candidate in candidates {
             let own = OwnRoute {
                 route: candidate.route.clone(),
                 may_be_for_http: may_be_for_http(&candidate.route, settings),
                 is_unplaced: candidate.standing.is_unplaced,
             };
-            let is_open_path = is_open_path(&own.route);
+            let is_public_path = is_public_path(&own.route);
             let state = [
                 own.may_be_for_http,
                 own.is_unplaced,
                 own.route.is_closed(),
-                is_open_path,
+                is_public_path,
             ];
             let protections = Protections::of(&own.route);
-            prints.push(fingerprint(&(candidate.key(), protections, state)));
+            fingerprints.push(fingerprint(&(candidate.key(), protections, state)));
             routes.push(own);
         }
         TlsFirst {
-            id: fingerprint(&prints),
+            id: fingerprint(&fingerprints),
             routes: routes.into(),
         }
     }
@@ -122,11 +122,11 @@ impl TlsFirst {
 
     /// True if `route`, which matches the request, may get it.
     #[cold]
-    pub fn chooses(&self, route: &Route, request: &Request<'_>) -> bool {
+    pub fn permits(&self, route: &Route, request: &Request<'_>) -> bool {
         if !request.is_tls {
             return true;
         }
-        self.choice(request).is_none_or(|chosen| {
+        self.preferred_route(request).is_none_or(|chosen| {
             chosen.priority == route.priority
                 && chosen.transport == route.transport
                 && chosen.listeners == route.listeners
@@ -135,7 +135,7 @@ impl TlsFirst {
     }
 
     /// Returns the route for an HTTPS request, or `None` if the order of rank decides.
-    fn choice(&self, request: &Request<'_>) -> Option<&Route> {
+    fn preferred_route(&self, request: &Request<'_>) -> Option<&Route> {
         let mut matching: Vec<&OwnRoute> = self
             .routes
             .iter()
@@ -154,7 +154,7 @@ impl TlsFirst {
                 return Some(route);
             }
             // A path that the version leaves open is exempt from the restrictions below it.
-            if is_open_path(route) {
+            if is_public_path(route) {
                 break;
             }
         }
@@ -178,13 +178,13 @@ fn restricts_more(plain: &Route, secure: &Route) -> bool {
     }
     let mut restrictions = plain.steps.iter().filter(|step| step.restricts_access());
     let has_own_restriction = restrictions.any(|step| !secure.steps.contains(step));
-    has_own_restriction && restricts_like(plain, secure)
+    has_own_restriction && has_restriction_kinds_of(plain, secure)
 }
 
 /// True if a route serves only the paths that it names, and serves them to everyone.
-fn is_open_path(route: &Route) -> bool {
-    let is_open = !route.steps.iter().any(Step::restricts_access);
-    route.condition.is_bound_to_paths() && is_open && !route.has_redirect_to_https()
+fn is_public_path(route: &Route) -> bool {
+    let is_public = !route.steps.iter().any(Step::restricts_access);
+    route.condition.is_bound_to_paths() && is_public && !route.has_redirect_to_https()
 }
 
 /// A router that names only listeners for HTTPS is clearly meant for them.
@@ -195,10 +195,10 @@ fn may_be_for_http(route: &Route, settings: &Settings) -> bool {
         })
     };
     let is_on_both = is_on(true) && (route.listeners.is_empty() || is_on(false));
-    is_plain_router(route) && !route.is_closed() && is_on_both
+    is_router_without_tls(route) && !route.is_closed() && is_on_both
 }
 
-pub(super) fn is_plain_router(route: &Route) -> bool {
+pub(super) fn is_router_without_tls(route: &Route) -> bool {
     route.transport == Transport::HttpOrHttps && matches!(route.origin, Origin::Traefik { .. })
 }
 

@@ -39,11 +39,14 @@ pub(in crate::table) fn merge_versions(
     }
     let mut by_key = SortedMap::<MatchKey, Vec<Vec<Candidate>>>::new();
     for version in versions {
-        let mut own = SortedMap::<MatchKey, Vec<Candidate>>::new();
+        let mut version_routes = SortedMap::<MatchKey, Vec<Candidate>>::new();
         for candidate in version.routes {
-            own.entry(candidate.key()).or_default().push(candidate);
+            version_routes
+                .entry(candidate.key())
+                .or_default()
+                .push(candidate);
         }
-        for (key, candidates) in own {
+        for (key, candidates) in version_routes {
             by_key.entry(key).or_default().push(candidates);
         }
     }
@@ -98,7 +101,7 @@ fn merge_key(
     let is_closed = |candidate: &&Candidate| candidate.route.is_closed();
     let mut working = by_version
         .iter()
-        .filter(|own| !own.iter().any(|candidate| is_closed(&candidate)));
+        .filter(|version_routes| !version_routes.iter().any(|candidate| is_closed(&candidate)));
     let Some(newest) = working.next() else {
         let mut all = by_version.iter().flatten();
         let mut closed = all.clone().find(is_closed)?.clone();
@@ -109,8 +112,8 @@ fn merge_key(
     let leader = leader_among(newest)?;
     let mut merged = leader.clone();
     let mut members = Vec::new();
-    for (age, own) in [newest].into_iter().chain(working).enumerate() {
-        let (joining, hidden): (Vec<&Candidate>, Vec<&Candidate>) = own
+    for (age, version_routes) in [newest].into_iter().chain(working).enumerate() {
+        let (joining, hidden): (Vec<&Candidate>, Vec<&Candidate>) = version_routes
             .iter()
             .partition(|candidate| joins(&candidate.route, &leader.route));
         for Candidate { route, .. } in hidden {
@@ -120,15 +123,15 @@ fn merge_key(
             continue;
         };
 
-        let own_route = with_all_protections(own)?;
-        let protections = Protections::of(&own_route);
+        let version_route = leader_with_compatible_protections(version_routes)?;
+        let protections = Protections::of(&version_route);
         if age > 0 && !protections.fit_into(&merged.route) {
             warnings.insert(first.warning(Problem::IncompatibleProtections, Effect::Dropped));
             continue;
         }
         protections.add_to(&mut merged.route);
         for member in joining {
-            if member.definition != leader.definition {
+            if member.definition_fingerprint != leader.definition_fingerprint {
                 warnings.insert(member.route.warning(Problem::Disagreement, Effect::Served));
             }
             members.push(member);
@@ -139,18 +142,22 @@ fn merge_key(
 }
 
 /// Returns the route that decides how a version's routes with one key behave.
-fn leader_among(own: &[Candidate]) -> Option<&Candidate> {
+fn leader_among(version_routes: &[Candidate]) -> Option<&Candidate> {
     let is_fabio_backend = |candidate: &&Candidate| {
         let route = &candidate.route;
         matches!(route.origin, Origin::Fabio { .. }) && !splits(route).is_empty()
     };
-    own.iter().find(is_fabio_backend).or(own.first())
+    version_routes
+        .iter()
+        .find(is_fabio_backend)
+        .or(version_routes.first())
 }
 
-/// Returns a version's leading route, with those protections of its equal routes that fit.
-fn with_all_protections(own: &[Candidate]) -> Option<Route> {
-    let mut route = leader_among(own)?.route.clone();
-    for other in own {
+/// Takes a version's routes with one key. Returns the leading one, plus the compatible protections
+/// of the others.
+fn leader_with_compatible_protections(version_routes: &[Candidate]) -> Option<Route> {
+    let mut route = leader_among(version_routes)?.route.clone();
+    for other in version_routes {
         let protections = Protections::of(&other.route);
         if protections.fit_into(&route) {
             protections.add_to(&mut route);

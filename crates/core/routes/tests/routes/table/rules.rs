@@ -740,3 +740,17 @@ fn the_default_tls_options_apply_to_a_router_without_tls() {
     register(&mut table, "web", &[&[ENABLE, RULE]]);
     assert!(table.needs_tls13("a"));
 }
+
+#[test]
+fn a_host_pattern_asks_for_client_certificates_only_on_its_hosts() {
+    let options = json!({"mtls": {"client_certificate": true}});
+    let mut table = table(json!({"client_ca_file": "ca", "tls_options": options}));
+    let rule = "traefik.http.routers.r.rule=HostRegexp(`^.+[.]private[.]test$`)";
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, rule, "traefik.http.routers.r.tls.options=mtls"]],
+    );
+    assert!(table.asks_client_certificate("a.private.test"));
+    assert!(!table.asks_client_certificate("public.test"));
+}
