@@ -29,6 +29,7 @@ from harness import (
     Instance,
     Load,
     Sandbox,
+    acl_agent,
     dev_agent,
     eventually,
     is_listening,
@@ -244,6 +245,34 @@ def test_a_program_publishes_the_record_and_a_delay_replaces_the_check(
     assert (secondary.denials, bind.additions()) == (0, 1)
     wait_for_cleanup(agent, bind)
     assert_kept_secret(agent, bind.secret())
+
+
+def test_a_certificate_does_not_wait_for_the_removal_of_its_record(
+    sandbox: Sandbox, agent: Agent, bind: Bind, pebble: Pebble
+) -> None:
+    gate = sandbox.directory / "may-clean-up"
+    script = f'until [ "$1" = present ] || [ -e {gate} ]; do sleep 0.1; done; exec "$0" "$@"'
+    block = dns_block("exec", command=["sh", "-c", script, str(write_hook(sandbox, bind))])
+    register(agent, HOST)
+    start(agent, pebble, FIRST, dns=[block], wildcards=[WILDCARD]).wait_for_serial()
+    assert bind.values() != set()
+    gate.touch()
+    wait_for_cleanup(agent, bind)
+
+
+def test_a_typo_in_the_token_file_stops_no_order(
+    sandbox: Sandbox, bind: Bind, pebble: Pebble
+) -> None:
+    agent = acl_agent(sandbox)
+    register(agent, HOST)
+    sandbox.write("lb.token", agent.api.token)
+    balancer = start(agent, pebble, FIRST, "-token-file=lb.token", dns=[bind.block()])
+    balancer.wait_for_serial()
+
+    sandbox.write("lb.token", "a-typo")
+    eventually(lambda: "does not know the new token" in balancer.process.log(), "the warning")
+    register(agent, "new.example.test")
+    eventually(lambda: pebble.certificates() == 2, "the certificate of the new host")
 
 
 def test_a_record_that_the_ca_does_not_find_fails_the_order(

@@ -1,8 +1,7 @@
 //! How a load balancer reaches an agent: within the agent's process, or over HTTP.
 
-use std::sync::Arc;
-
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;

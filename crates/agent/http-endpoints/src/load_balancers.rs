@@ -32,7 +32,7 @@ use crate::status::activity;
 const ID_BYTES_MAX: usize = 320;
 /// How long a report waits for the leader. The balancer itself gives up after three seconds.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How long to wait for a server's list of front doors, if the agent has nothing to show without it.
+/// How long to wait for a server's list of front doors, if the agent has nothing else to show.
 /// A server whose disk stalls needs several seconds, because it first waits for the leader.
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The most routes of one front door in a response, so that they fit into a relayed answer.

@@ -12,19 +12,20 @@ use hyper::header::{HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
-use tribune_balancer::proxy::router::{BodyEncoder, Exchange, Substitute};
+use tribune_balancer::proxy::router::{BodyEncoder, Exchange, Substitute, Substitutes};
 use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
 use crate::chain::Chain;
-use crate::middlewares::error_pages::{OriginalRequest, remove_controlled_headers};
-use crate::middlewares::headers::{add_to_vary, cookie_name};
+use crate::middlewares::error_pages::OriginalRequest;
+use crate::middlewares::headers::{add_to_vary, cookie_name, remove_if};
 use crate::middlewares::in_flight::Permit;
 use crate::middlewares::{PlannedStep, compression, cors};
 use crate::plan::Plan;
 use crate::probe;
 use crate::sticky::Affinity;
+use crate::trailers::controls_header;
 
 #[derive(Default)]
 pub(crate) struct OpenExchange {
@@ -193,6 +194,23 @@ impl OpenExchange {
     }
 }
 
+/// Removes the headers that the steps after the error pages would have set or removed, so that a
+/// client cannot forge them. Returns `None` if a step has not been prepared. The headers are then
+/// unsafe to send.
+fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Option<()> {
+    let mut is_after_pages = false;
+    for step in chain.steps() {
+        let step = step.ok()?.planned;
+        if is_after_pages {
+            remove_if(headers, |name| {
+                name != "host" && controls_header(step, name)
+            });
+        }
+        is_after_pages |= matches!(step, PlannedStep::ErrorPages(_));
+    }
+    Some(())
+}
+
 /// Adds cookies to a response, in place of any that have the same names.
 fn set_cookies(headers: &mut HeaderMap, cookies: &[HeaderValue]) {
     if cookies.is_empty() {
@@ -214,7 +232,7 @@ fn set_cookies(headers: &mut HeaderMap, cookies: &[HeaderValue]) {
     }
 }
 
-impl Exchange for OpenExchange {
+impl Substitutes for OpenExchange {
     fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>> {
         let mut notes = self.notes.get()?.borrow_mut();
         let original = notes.original.as_ref()?;
@@ -242,7 +260,9 @@ impl Exchange for OpenExchange {
             pages.warn(reason);
         }
     }
+}
 
+impl Exchange for OpenExchange {
     fn encoder(
         &self,
         status: StatusCode,

@@ -369,8 +369,11 @@ impl<'a> RequestHandler<'a> {
                 }
                 PlannedStep::ErrorPages(_) => {
                     let is_secure = self.is_secure(head);
-                    let original = &mut self.await_response(chain, head).notes().original;
-                    original.get_or_insert_with(|| OriginalRequest::of(head, is_secure));
+                    self.await_response(chain, head)
+                        .notes()
+                        .original
+                        .get_or_insert_with(|| OriginalRequest::of(head, is_secure));
+                    self.offer_error_pages();
                 }
                 PlannedStep::Addresses if self.is_refused_by(&step, head) => {
                     return Err(forbidden());
@@ -408,6 +411,12 @@ impl<'a> RequestHandler<'a> {
         let exchange = self.exchange(chain);
         exchange.apply_response_steps_from(step_index, is_secure);
         exchange
+    }
+
+    fn offer_error_pages(&self) {
+        if let Some(exchange) = &self.exchange {
+            self.dispatch.offer_substitutes(exchange.clone());
+        }
     }
 
     /// Returns one of the request's addresses, or `None` if the request has no such address.

@@ -2,7 +2,7 @@
 //! tags, so that it can restart while its agent or the servers are down.
 //!
 //! The tasks that follow the catalog record each answer here, and `keep_writing` saves the result
-//! in the background. After a restart, a task that gets no answer within `AGENT_WAIT_MAX` uses the copy.
+//! in the background. After a restart, a task uses the copy if it gets no answer in time.
 //!
 //! Invariants: what the agent refuses to show is removed from the copy at once. Saved data never
 //! replaces an answer of the agent. A slow, full or damaged disk never affects a running balancer.

@@ -114,8 +114,8 @@ pub struct Settings {
     pub middlewares: SortedMap<String, Vec<Step>>,
     /// Named ways to call instances, which routes and tags can refer to.
     pub transports: SortedMap<String, Arc<CallOptions>>,
-    /// The steps of each listener's `middlewares`, by the listener's name. They run before the steps
-    /// of the route that a request or a connection takes.
+    /// The steps of each listener's `middlewares`, by the listener's name. They run before the
+    /// steps of the route that a request or a connection takes.
     pub listener_middlewares: SortedMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,

@@ -299,7 +299,7 @@ impl Table {
                 .asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
     }
 
-    /// True if all routes that may match this host refuse TLS 1.2, so that the handshake can refuse it.
+    /// True if all routes for this host refuse TLS 1.2. The handshake can then refuse it.
     pub fn needs_tls13(&self, server_name: &str) -> bool {
         self.usage.needs_tls13(server_name)
     }

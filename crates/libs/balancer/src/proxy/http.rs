@@ -38,6 +38,7 @@ use super::refusal::{Failure, Refusal};
 use super::reply::Reply;
 use super::router::Exchange;
 use super::router::context::RequestContext;
+use super::router::handler::Hooks;
 use super::router::metered::MeteredClient;
 use super::router::requests::{self, Prepared};
 use super::rules::Rules;
@@ -166,7 +167,7 @@ impl Worker {
         // `forward` fills in these two variables. `exchange` receives an observer, which follows
         // the request's progress. It cannot be a return value, because it is needed while `forward`
         // is still running, and also if `forward` fails.
-        let exchange = OnceCell::new();
+        let hooks = Hooks::default();
         let mut deadline = None;
         let progress = Progress::begin();
         if progress.number.is_some() {
@@ -186,27 +187,27 @@ impl Worker {
             pending().await
         };
         let waiting = WaitingClient {
-            exchange: &exchange,
+            exchange: &hooks.exchange,
             body: &body,
             progress: &progress,
             is_answered: false,
         };
         // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
-        // stores in `exchange`, and storing it wakes nobody. The last two branches never complete.
+        // stores in `hooks`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
             result = self.forward(
-                request, client, &interim, &exchange, &progress, &mut deadline
+                request, client, &interim, &hooks, &progress, &mut deadline
             ) => result,
             // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
             // its whole connection, which `Client::revoked` watches for.
-            () = revoked(&exchange), if is_http2 => Err(Refusal::revoked()),
+            () = revoked(&hooks.exchange), if is_http2 => Err(Refusal::revoked()),
             never = send_continue => never,
             never = waiting.note_half_close(&interim) => never,
         };
         waiting.end_as_answered();
 
-        let exchange = exchange.into_inner();
+        let exchange = hooks.exchange.into_inner();
         // A client that sent `Expect: 100-continue` and has no `100 Continue` yet may never send
         // its body. Its HTTP/1 connection must then close after the instance's response, because
         // the proxy could not tell where the next request begins. Any other unfinished body is no
@@ -254,20 +255,20 @@ impl Worker {
                 (answer, problem)
             }
         };
-        if let Some(exchange) = &exchange
-            && let Some(substitute) = exchange.substitute(answer.response.status())
+        if let Some(substitutes) = hooks.substitutes.get()
+            && let Some(substitute) = substitutes.substitute(answer.response.status())
         {
             let context = RequestContext {
                 routed: &self.routed,
                 client,
                 interim: &interim,
-                exchange: &OnceCell::new(),
+                hooks: &Hooks::default(),
                 body: &body,
                 progress: &progress,
             };
             let original = answer.response.headers();
             let page = Box::pin(context.fetch_substitute(*substitute, original)).await;
-            exchange.note_substitution(page.as_ref().err().map(String::as_str));
+            substitutes.note_substitution(page.as_ref().err().map(String::as_str));
             if let Ok(page) = page {
                 answer = Answer {
                     ends_connection: has_unread_input,
@@ -288,13 +289,13 @@ impl Worker {
     }
 
     /// Routes a request and sends it to an instance. This also stores the request's observer in
-    /// `exchange`, and the time limit for the response in `deadline`.
+    /// `hooks`, and the time limit for the response in `deadline`.
     async fn forward(
         &self,
         request: Request<RequestBody>,
         client: &Rc<Client>,
         interim: &Interim<'_>,
-        exchange: &OnceCell<Rc<dyn Exchange>>,
+        hooks: &Hooks,
         progress: &Progress,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
@@ -303,7 +304,7 @@ impl Worker {
             routed: &self.routed,
             client,
             interim,
-            exchange,
+            hooks,
             body: &body,
             progress,
         };

@@ -57,8 +57,8 @@ enum Scope {
 }
 
 impl LimitIdentity {
-    /// Builds the lookup key for the rate limit or in-flight limit at `owner.steps()[position]`. With
-    /// this key, a new version of the route finds the counter of the old one.
+    /// Builds the lookup key for the rate limit or in-flight limit at `owner.steps()[position]`.
+    /// With this key, a new version of the route finds the counter of the old one.
     fn of(owner: StepOwner<'_>, position: usize) -> LimitIdentity {
         let is_rate = matches!(owner.steps().get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {

@@ -8,12 +8,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_balancer::proxy::router::Substitute;
 use tribune_routes::model;
 
-use super::PlannedStep;
 use super::headers::{PER_MESSAGE_HEADERS, host_of, remove_if};
 use super::warning_pace::WarningPace;
 use crate::backends::{Backends, Slot};
-use crate::chain::Chain;
-use crate::trailers::controls_header;
 
 /// The bytes that are escaped in a query. Source: RFC 3986, section 2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -80,23 +77,6 @@ impl OriginalRequest {
             headers: head.headers.clone(),
         }
     }
-}
-
-/// Removes the headers that the steps after the error pages would have set or removed, so that a
-/// client cannot forge them. Returns `None` if a step has not been prepared. The headers are then
-/// unsafe to send.
-pub(crate) fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Option<()> {
-    let mut is_after_pages = false;
-    for step in chain.steps() {
-        let step = step.ok()?.planned;
-        if is_after_pages {
-            remove_if(headers, |name| {
-                name != "host" && controls_header(step, name)
-            });
-        }
-        is_after_pages |= matches!(step, PlannedStep::ErrorPages(_));
-    }
-    Some(())
 }
 
 /// False for the headers that describe the client's own message, and for those that would make the

@@ -198,7 +198,10 @@ async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
 
 #[tokio::test]
 async fn an_instance_that_is_away_stays_in_use_when_its_middleware_changes() {
-    let block = |network| json!({ "routes_from_tags": true, "middlewares": { "vpn": { "allow": [network] } } });
+    let block = |network| {
+        let middlewares = json!({ "vpn": { "allow": [network] } });
+        json!({ "routes_from_tags": true, "middlewares": middlewares })
+    };
     let front = Front::start(block("127.0.0.0/8"));
     let web = Echo::start("web").await;
     let tags = [

@@ -17,7 +17,6 @@ use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
 use tribune_balancer::proxy::router::{
     BodyEncoder, ClientAddress, Decision, Dispatch, Exchange, Handler, MaybePending, ProxyMode,
-    Substitute,
 };
 use tribune_client::outside::variable;
 use tribune_mesh_model::plan::Role;
@@ -186,14 +185,6 @@ impl Exchange for TracedExchange {
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.inner.answer(status, headers, problem);
         self.record.answer(status, headers, problem);
-    }
-
-    fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>> {
-        self.inner.substitute(status)
-    }
-
-    fn note_substitution(&self, failure: Option<&str>) {
-        self.inner.note_substitution(failure);
     }
 
     fn encoder(

@@ -33,8 +33,8 @@ use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Prob
 /// The subject of a warning that is not about a particular router, middleware or service.
 const NO_SUBJECT: &str = "";
 
-/// Tags for Traefik 1 that jobs often keep next to their routers. Traefik ignores them too, and none
-/// of them restricts access.
+/// Tags for Traefik 1 that jobs often keep next to their routers. Traefik ignores them too, and
+/// none of them restricts access.
 const VERSION1_LEFTOVERS: [&str; 7] = [
     "backend",
     "frontend.entrypoints",
@@ -166,7 +166,7 @@ fn handle_unknown_tags(
     // Find misspelled tags that end in `rule`, such as `https.routers.web.rule`. The word before
     // `rule`, here `web`, is probably the name of the router that the tag was meant for.
     for (router_name, problem) in options.take_unknown("rule") {
-        // A `rule` tag of a misspelled protocol creates no route, so warn that the route is missing.
+        // A `rule` tag of a misspelled protocol creates no route, so warn that it is missing.
         reader.warn(&router_name, problem, Effect::Dropped);
     }
     for problem in options.problems() {

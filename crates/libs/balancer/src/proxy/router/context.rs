@@ -1,7 +1,6 @@
 //! What the proxy knows about one request while it routes it, and the additional requests that a
 //! handler can have it send meanwhile.
 
-use std::cell::OnceCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,9 +10,9 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::timeout;
 
-use super::handler::{AdditionalResponse, RequestSender};
+use super::handler::{AdditionalResponse, Hooks, RequestSender};
 use super::requests::{NextHop, is_grpc_call};
-use super::{Backend, Dispatch, Exchange, ProxyMode, Substitute};
+use super::{Backend, Dispatch, ProxyMode, Substitute};
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::instance::retries::{Attempts, Delivery};
@@ -37,9 +36,7 @@ pub(in crate::proxy) struct RequestContext<'a> {
     pub client: &'a Client,
     /// Sends interim (1xx) responses to the client.
     pub interim: &'a Interim<'a>,
-    /// The callbacks to which the proxy reports this request's progress. The cell is empty until
-    /// `Dispatch::watch` registers them.
-    pub exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub hooks: &'a Hooks,
     pub body: &'a RequestBody,
     pub progress: &'a Progress,
 }
@@ -50,7 +47,7 @@ impl RequestContext<'_> {
     /// additional requests.
     pub fn dispatch(&self) -> Dispatch<'_> {
         Dispatch {
-            exchange: self.exchange,
+            hooks: self.hooks,
             body: self.body,
             progress: self.progress,
             sender: self,

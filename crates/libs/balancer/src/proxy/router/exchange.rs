@@ -2,14 +2,11 @@
 //! A handler is the code that decides where the proxy sends each request or connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 
-use super::Backend;
 use crate::Instance;
 use crate::proxy::encoding::BodyEncoder;
 use crate::proxy::refusal::Failure;
@@ -21,15 +18,6 @@ pub trait Exchange {
     /// status is 200 if an instance was reached. `problem` explains a failure for the log, and is
     /// otherwise empty.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
-
-    /// Called before `answer`. The observer may name a page that replaces the response.
-    fn substitute(&self, _status: StatusCode) -> Option<Box<Substitute>> {
-        None
-    }
-
-    /// Called once that page has been fetched. After a failure, the client gets the original
-    /// response.
-    fn note_substitution(&self, _failure: Option<&str>) {}
 
     /// Called after `answer`, if the response has a body from an instance. `body_bytes` is the
     /// body's length, if that is known. An observer that returns an encoder must make the headers
@@ -81,15 +69,6 @@ pub trait Exchange {
     fn poll_revoked(&self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
     }
-}
-
-/// A page that the proxy fetches and sends in place of a response, such as an error page.
-pub struct Substitute {
-    pub backend: Arc<Backend>,
-    /// The request for the page.
-    pub head: Parts,
-    /// The status that the client gets, whatever the page's own status is.
-    pub status: StatusCode,
 }
 
 /// The two ends of a client's connection.

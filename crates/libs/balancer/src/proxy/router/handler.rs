@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Response};
+use hyper::{HeaderMap, Response, StatusCode};
 
 use super::{Backend, Exchange, RetryPolicy};
 use crate::LoadBalancer;
@@ -210,17 +210,49 @@ impl ClientAddress<'_> {
 /// The handler can observe the request's progress, edit its trailers, and send additional requests.
 #[derive(Clone, Copy)]
 pub struct Dispatch<'a> {
-    pub(super) exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub(super) hooks: &'a Hooks,
     pub(super) body: &'a RequestBody,
     pub(super) progress: &'a Progress,
     pub(super) sender: &'a dyn RequestSender,
+}
+
+/// Replaces the response to one request with a page, such as an error page. The proxy asks before
+/// it shows the response to the request's [`Exchange`].
+pub trait Substitutes {
+    /// Returns the page that replaces a response with this status, or `None` if the response stays.
+    fn substitute(&self, status: StatusCode) -> Option<Box<Substitute>>;
+
+    /// Called once that page has been fetched. After a failure, the client gets the original
+    /// response.
+    fn note_substitution(&self, failure: Option<&str>);
+}
+
+/// A page that the proxy fetches and sends in place of a response.
+pub struct Substitute {
+    pub backend: Arc<Backend>,
+    /// The request for the page.
+    pub head: Parts,
+    /// The status that the client gets, whatever the page's own status is.
+    pub status: StatusCode,
+}
+
+/// What a handler has registered for one request, through its [`Dispatch`].
+#[derive(Default)]
+pub(in crate::proxy) struct Hooks {
+    pub exchange: OnceCell<Rc<dyn Exchange>>,
+    pub substitutes: OnceCell<Rc<dyn Substitutes>>,
 }
 
 impl Dispatch<'_> {
     /// Registers an observer, which the proxy notifies of everything that happens to the request
     /// from now on, such as its response or a failure. Only the first call has an effect.
     pub fn watch(self, exchange: Rc<dyn Exchange>) {
-        self.exchange.get_or_init(|| exchange);
+        self.hooks.exchange.get_or_init(|| exchange);
+    }
+
+    /// Lets `substitutes` replace the response with a page. Only the first call has an effect.
+    pub fn offer_substitutes(self, substitutes: Rc<dyn Substitutes>) {
+        self.hooks.substitutes.get_or_init(|| substitutes);
     }
 
     /// Chooses the tally that counts the request when it ends. A later call replaces the choice.

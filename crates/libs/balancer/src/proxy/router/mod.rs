@@ -23,10 +23,10 @@ pub use self::backend::{Backend, Family};
 #[allow(deprecated, reason = "programs still import these items from here")]
 pub use self::deprecated::{Choice, Direction, Director, Forwarding, Router, Session};
 pub use self::edits::HeaderChange;
-pub use self::exchange::{Addresses, Exchange, RetryPolicy, Substitute};
+pub use self::exchange::{Addresses, Exchange, RetryPolicy};
 pub use self::handler::{
     Alternative, ClientAddress, ConnectionHandler, Decision, Dispatch, Fallback, Forward, Handler,
-    MaybePending, ProxyMode, TcpHandler,
+    MaybePending, ProxyMode, Substitute, Substitutes, TcpHandler,
 };
 pub use super::encoding::BodyEncoder;
 pub use super::lifetime::{Lifetime, LifetimeSource};

@@ -113,7 +113,7 @@ pub(in crate::proxy) async fn prepare(
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }
-    route.exchange = context.exchange.get().cloned();
+    route.exchange = context.hooks.exchange.get().cloned();
     route.key = forward.key;
     route.pin = forward.pin;
     route.retries = forward.retries;

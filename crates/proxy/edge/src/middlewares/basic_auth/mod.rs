@@ -255,10 +255,10 @@ pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
 
 #[cfg(test)]
 mod tests {
-    use tribune_routes::settings::Settings;
-
     use std::pin::pin;
     use std::task::{Context, Waker};
+
+    use tribune_routes::settings::Settings;
 
     use super::*;
 
