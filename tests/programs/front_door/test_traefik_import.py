@@ -87,3 +87,10 @@ def test_a_switch_needs_no_order_and_a_renewal_outlasts_the_file(sandbox: Sandbo
     assert pebble.orders() == 3
     assert file.read_bytes() == text.encode()
     assert_kept_secret(agent, bind.secret())
+
+
+def test_a_file_without_certificates_is_not_reported_as_imported(sandbox: Sandbox) -> None:
+    empty = str(sandbox.write("acme.json", ""))
+    importer = start(dev_agent(sandbox), Pebble(sandbox), FIRST, import_traefik_file=empty)
+    eventually(lambda: "has no certificate that can" in importer.process.log(), "the warning")
+    assert "the cluster has the certificates" not in importer.process.log()

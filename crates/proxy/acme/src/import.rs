@@ -38,6 +38,11 @@ pub(crate) async fn store_all(shared: Arc<Shared>) {
     let Some(file) = &shared.config.traefik_file else {
         return;
     };
+    // The line about success tells the operator that the file can be deleted.
+    if file.certificates.is_empty() {
+        tracing::warn!("acme.import_traefik_file has no certificate that can be imported");
+        return;
+    }
     let mut has_warned = false;
     for name in file.certificates.keys() {
         while let Err(error) = store(&shared, name).await {

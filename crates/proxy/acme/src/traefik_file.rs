@@ -46,10 +46,6 @@ impl TraefikFile {
         for (name, resolver) in resolvers {
             file.add_resolver(&name, resolver.unwrap_or_default(), directory, now_s);
         }
-        if file.certificates.is_empty() {
-            file.warnings
-                .push("it has no certificate that can be used".to_owned());
-        }
         Ok(file)
     }
 

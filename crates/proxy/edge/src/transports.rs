@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rustls::pki_types::ServerName;
 use tribune_balancer::LoadBalancer;
 use tribune_base::file_stamp::FileStamp;
-use tribune_client::tls::{Credentials, TlsError, TlsFiles};
+use tribune_client::tls::{Credentials, TlsError, TlsFiles, roots};
 use tribune_routes::model::CallOptions;
 use tribune_routes::settings::Settings;
 
@@ -34,6 +34,8 @@ pub enum TransportError {
     Files(String, TlsError),
     #[error("transports.{0}.server_name is not a valid name for a certificate")]
     ServerName(String),
+    #[error("transports.{0}.ca_file contains no certificate")]
+    NoCa(String),
 }
 
 impl Transports {
@@ -46,6 +48,9 @@ impl Transports {
             let server_name = options.server_name.as_deref();
             if server_name.is_some_and(|text| ServerName::try_from(text).is_err()) {
                 return Err(TransportError::ServerName(name.clone()));
+            }
+            if options.ca_file.as_deref().is_some_and(has_no_certificate) {
+                return Err(TransportError::NoCa(name.clone()));
             }
             if options.has_files() {
                 let files = LoadedFiles::load(FileNames::of(options), balancer);
@@ -71,6 +76,15 @@ impl Transports {
             .iter()
             .map(|loaded| (&loaded.names, loaded.stamps.as_slice()))
     }
+}
+
+/// False if the file cannot be read, because loading it reports that with the reason.
+fn has_no_certificate(ca_file: &str) -> bool {
+    let files = TlsFiles {
+        ca_file: Some(ca_file.into()),
+        ..TlsFiles::default()
+    };
+    matches!(roots(&files), Ok(Some(roots)) if roots.is_empty())
 }
 
 impl LoadedFiles {

@@ -75,8 +75,8 @@ pub enum Problem {
     #[error("the instances of the service declare it in different ways")]
     Disagreement,
     #[error(
-        "newer instances ask for another login, or for too many other protections, so they get \
-         all of its requests"
+        "the newest instances get all of its requests, because the login or other protections of \
+         the older ones cannot be combined with theirs"
     )]
     IncompatibleProtections,
     #[error(

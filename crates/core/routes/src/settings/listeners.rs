@@ -106,7 +106,10 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
     }
 
     if tls.acme.is_some() && !listeners.iter().any(can_terminate_tls) {
-        return Err(top.error("acme", "needs listen_https"));
+        return Err(top.error(
+            "acme",
+            "needs listen_https, or a listener with the protocol https",
+        ));
     }
     Ok(listeners)
 }

@@ -23,6 +23,7 @@ pub(super) fn read_tls_options(
     let https_needs_tls = top.flag("traefik_https_needs_tls")?;
     let mut named = SortedMap::new();
     for (name, mut block) in top.named_blocks("tls_options")? {
+        refuse_provider(name, &block)?;
         let options = TlsOptions {
             needs_tls13: needs_tls13(&mut block, "min_version")?,
             needs_client_certificate: block.flag("client_certificate")?,
@@ -40,6 +41,14 @@ pub(super) fn read_tls_options(
     Ok(named)
 }
 
+/// A tag's `NAME@file` refers to the entry `NAME`.
+fn refuse_provider(name: &str, block: &Block<'_>) -> Result<(), SettingsError> {
+    match name.split_once('@') {
+        Some((bare, _)) => Err(block.error(WHOLE_BLOCK, format!("must be named {bare:?}"))),
+        None => Ok(()),
+    }
+}
+
 /// Reads the oldest version of TLS that a client may use.
 pub(super) fn needs_tls13<'a>(block: &mut Block<'a>, key: &'a str) -> Result<bool, SettingsError> {
     let is_tls13 = block.choice(key, &[("1.2", false), ("1.3", true)])?;
@@ -51,6 +60,7 @@ pub(super) fn read_transports(
 ) -> Result<SortedMap<String, Arc<CallOptions>>, SettingsError> {
     let mut named = SortedMap::new();
     for (name, mut block) in top.named_blocks("transports")? {
+        refuse_provider(name, &block)?;
         let options = CallOptions {
             skips_verify: block.flag("skip_verify")?,
             server_name: block.text("server_name")?,

@@ -29,8 +29,10 @@ fn compression(outer: &mut Block<'_>) -> Result<Option<Step>, SettingsError> {
         included_types: Vec::new(),
         excluded_types: Vec::new(),
     };
-    if outer.value("compress") == Some(&Value::Bool(true)) {
-        return Ok(Some(Step::Compress(compression)));
+    match outer.value("compress") {
+        Some(Value::Bool(true)) => return Ok(Some(Step::Compress(compression))),
+        Some(Value::String(_)) => return Err(outer.error("compress", "must be true, or a block")),
+        _ => {}
     }
     let Some(mut block) = outer.block("compress")? else {
         return Ok(None);
@@ -52,10 +54,14 @@ fn cors(mut block: Block<'_>) -> Result<Step, SettingsError> {
     let max_age = block
         .duration_or_zero("max_age")?
         .unwrap_or(CORS_MAX_AGE_DEFAULT);
+    let methods = tokens(&mut block, "methods")?;
     let cors = Cors {
         origins: block.list("origins")?,
         origin_patterns: block.list("origin_regexes")?,
-        methods: tokens(&mut block, "methods")?,
+        methods: methods
+            .iter()
+            .map(|name| name.to_ascii_uppercase())
+            .collect(),
         headers: tokens(&mut block, "headers")?,
         exposed_headers: tokens(&mut block, "exposed_headers")?,
         allows_credentials: block.flag("credentials")?,
@@ -63,14 +69,29 @@ fn cors(mut block: Block<'_>) -> Result<Step, SettingsError> {
         adds_vary: true,
     };
     let no_origins = block.error(WHOLE_BLOCK, "needs origins or origin_regexes");
-    if cors.origins.iter().any(|origin| origin.ends_with('/')) {
-        return Err(block.error("origins", "must not end with a slash"));
+    if let Some(origin) = cors.origins.iter().find(|origin| !is_origin(origin)) {
+        let reason = format!(
+            "has {origin:?}, which no browser sends: write a scheme and a host, such as \
+             \"https://app.example.org\", or use origin_regexes"
+        );
+        return Err(block.error("origins", reason));
+    }
+    if cors.allows_credentials && cors.origins.iter().any(|origin| origin == "*") {
+        return Err(block.error(
+            "credentials",
+            "does not work in browsers with the origin \"*\"",
+        ));
     }
     block.finish()?;
     if cors.origins.is_empty() && cors.origin_patterns.is_empty() {
         return Err(no_origins);
     }
     Ok(Step::Cors(Box::new(cors)))
+}
+
+fn is_origin(text: &str) -> bool {
+    let host = text.split_once("://").map(|(_scheme, host)| host);
+    matches!(text, "*" | "null") || host.is_some_and(|host| !host.contains(['/', '*']))
 }
 
 /// Reads a list of methods or header names.

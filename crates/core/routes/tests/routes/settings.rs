@@ -370,7 +370,33 @@ fn a_split_overrides_the_timeouts_of_its_route() {
 #[test]
 fn a_setting_that_could_not_keep_its_promise_is_refused() {
     let pages = json!({"service": "*", "statuses": [404]});
+    let cors = |cors| json!({"m": {"cors": cors}});
     for (key, value, reason) in [
+        (
+            "middlewares",
+            cors(json!({"origins": ["app.test"]})),
+            "no browser sends",
+        ),
+        (
+            "middlewares",
+            cors(json!({"origins": ["https://*.test"]})),
+            "no browser sends",
+        ),
+        (
+            "middlewares",
+            cors(json!({"origins": ["*"], "credentials": true})),
+            "in browsers",
+        ),
+        (
+            "middlewares",
+            json!({"m": {"compress": "gzip"}}),
+            "must be true, or a block",
+        ),
+        (
+            "transports",
+            json!({"slow@file": {}}),
+            "must be named \"slow\"",
+        ),
         (
             "tls_options",
             json!({"default": {"client_certificate": true}}),

@@ -392,3 +392,12 @@ async fn a_transport_says_how_to_verify_an_instance() {
         "{error}"
     );
 }
+
+#[test]
+fn a_transport_needs_a_certificate_in_its_ca_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let transports = json!({ "internal": { "ca_file": file.path() } });
+    let outcome = load(json!({ "routes_from_tags": true, "transports": transports }));
+    let error = outcome.err().unwrap().to_string();
+    assert_eq!(error, "transports.internal.ca_file contains no certificate");
+}

@@ -126,7 +126,7 @@ fn merge_key(
         let version_route = leader_with_compatible_protections(version_routes)?;
         let protections = Protections::of(&version_route);
         if age > 0 && !protections.fit_into(&merged.route) {
-            warnings.insert(first.warning(Problem::IncompatibleProtections, Effect::Dropped));
+            warnings.insert(first.warning(Problem::IncompatibleProtections, Effect::Served));
             continue;
         }
         protections.add_to(&mut merged.route);

@@ -227,7 +227,8 @@ impl<'a> Options<'a> {
             .entries
             .iter()
             .any(|entry| entry.key.eq_ignore_ascii_case(key));
-        match self.text(key)?.map(str::to_ascii_lowercase).as_deref() {
+        let text = self.text(key)?.map(|text| text.trim().to_ascii_lowercase());
+        match text.as_deref() {
             Some("true" | "t" | "1") => Ok(Some(true)),
             Some("false" | "f" | "0") => Ok(Some(false)),
             None if !is_present => Ok(None),

@@ -1,7 +1,7 @@
 //! Instances with different tags side by side, and the Traefik services that they lend.
 
 use serde_json::json;
-use tribune_routes::model::{BackendKey, Route, Step};
+use tribune_routes::model::{BackendKey, Effect, Route, Step};
 use tribune_routes::table::{Health, Registration, Table};
 
 use super::{destination, register, request, strings, table};
@@ -54,6 +54,18 @@ fn a_failing_instance_takes_no_route_from_one_whose_agent_is_away() {
     let mut table = table(json!({}));
     table.set_service("web", &instances);
     assert!(reaches(&table, "web", &old));
+}
+
+#[test]
+fn a_changed_login_is_no_mistake() {
+    let mut table = table(json!({}));
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, RULE, USES_M, ANN], &[ENABLE, RULE, USES_M, BOB]],
+    );
+    let effects = table.warnings().iter().map(|warning| warning.effect);
+    assert_eq!(Vec::from_iter(effects), [Effect::Served]);
 }
 
 #[test]

@@ -754,3 +754,14 @@ fn a_host_pattern_asks_for_client_certificates_only_on_its_hosts() {
     assert!(table.asks_client_certificate("a.private.test"));
     assert!(!table.asks_client_certificate("public.test"));
 }
+
+#[test]
+fn a_flag_may_end_with_a_windows_line_end() {
+    let mut table = table(json!({}));
+    register(
+        &mut table,
+        "web",
+        &[&[ENABLE, RULE, "traefik.http.routers.r.tls=true\r"]],
+    );
+    assert_eq!((table.entries().count(), table.warnings()), (1, &[][..]));
+}
