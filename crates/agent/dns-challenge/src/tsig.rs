@@ -9,7 +9,7 @@ use crate::message::{
 };
 use crate::tsig_key::TsigKey;
 
-/// By how much the clocks of this machine and the server may differ, as the RFC recommends.
+/// The seconds by which this clock and the server's may differ, as the RFC recommends.
 const CLOCK_SKEW_S_MAX: u16 = 300;
 const NO_ERROR: u16 = 0;
 const NO_OTHER_DATA: u16 = 0;

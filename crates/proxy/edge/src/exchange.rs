@@ -12,7 +12,9 @@ use hyper::header::{HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
-use tribune_balancer::proxy::router::{BodyEncoder, Exchange, Substitute, Substitutes};
+use tribune_balancer::proxy::router::{
+    BodyEncoder, Exchange, Substitute, SubstituteError, Substitutes,
+};
 use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
@@ -248,7 +250,7 @@ impl Substitutes for OpenExchange {
         Some(Box::new(substitute))
     }
 
-    fn note_substitution(&self, failure: Option<&str>) {
+    fn note_substitution(&self, failure: Option<&SubstituteError>) {
         let index = self.notes().substituting_step;
         let Some(reason) = failure else {
             // The page comes from its step, so only the steps before that one edit it.

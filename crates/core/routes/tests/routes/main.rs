@@ -8,6 +8,7 @@
     reason = "helpers of tests count as tests"
 )]
 
+mod dns_challenge;
 mod explain;
 mod model;
 mod settings;

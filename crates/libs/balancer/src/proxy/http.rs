@@ -268,7 +268,7 @@ impl Worker {
             };
             let original = answer.response.headers();
             let page = Box::pin(context.fetch_substitute(*substitute, original)).await;
-            substitutes.note_substitution(page.as_ref().err().map(String::as_str));
+            substitutes.note_substitution(page.as_ref().err());
             if let Ok(page) = page {
                 answer = Answer {
                     ends_connection: has_unread_input,

@@ -49,7 +49,7 @@ const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
 const WARNING_INTERVAL_S: u64 = 60;
 /// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
-/// The same with the alert `protocol_version`.
+/// A TLS record with the fatal alert `protocol_version`.
 const PROTOCOL_VERSION: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
 pub(crate) struct PortAdmission {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tribune_balancer::proxy::router::Substitute;
+use tribune_balancer::proxy::router::{Substitute, SubstituteError};
 use tribune_routes::model;
 
 use super::headers::{PER_MESSAGE_HEADERS, host_of, remove_if};
@@ -42,10 +42,10 @@ impl ErrorPages {
     }
 
     /// Logs why a page could not be fetched, unless another failure was logged recently.
-    pub fn warn(&self, reason: &str) {
+    pub fn warn(&self, reason: &SubstituteError) {
         if self.warnings.claim() {
             let service = self.settings.backend.service.as_str();
-            tracing::warn!(service, reason, "an error page could not be fetched");
+            tracing::warn!(service, %reason, "an error page could not be fetched");
         }
     }
 

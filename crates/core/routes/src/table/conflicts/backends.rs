@@ -11,7 +11,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{add_splits, fingerprint};
 use crate::model::{Action, BackendKey, ProtectionId, Route, Split, Step};
 
-/// For each own backend, the united backends that contain its instances.
+/// Lists, for each own backend, the united backends that contain its instances.
 #[derive(Default)]
 pub(in crate::table) struct Unions(SortedMap<BackendKey, SortedSet<BackendKey>>);
 

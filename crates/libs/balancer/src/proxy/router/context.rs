@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::handler::{AdditionalResponse, Hooks, RequestSender};
 use super::requests::{NextHop, is_grpc_call};
-use super::{Backend, Dispatch, ProxyMode, Substitute};
+use super::{Backend, Dispatch, ProxyMode, Substitute, SubstituteError};
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::instance::retries::{Attempts, Delivery};
@@ -111,14 +111,14 @@ impl RequestContext<'_> {
         &self,
         substitute: Substitute,
         original: &HeaderMap,
-    ) -> Result<Reply, String> {
+    ) -> Result<Reply, SubstituteError> {
         let call = self.call(&substitute.backend, substitute.head, SUBSTITUTE_BYTES_MAX);
         let (head, body) = match timeout(SUBSTITUTE_TIME_MAX, call).await {
             Ok(Ok(response)) => response.into_parts(),
-            Ok(Err(refusal)) => return Err(refusal.text().to_owned()),
-            Err(_elapsed) => return Err("the page did not arrive in time".to_owned()),
+            Ok(Err(refusal)) => return Err(SubstituteError::Refused(refusal.text().to_owned())),
+            Err(_elapsed) => return Err(SubstituteError::Late),
         };
-        let mut page = Response::from_parts(head, body.ok_or("the page is too large")?);
+        let mut page = Response::from_parts(head, body.ok_or(SubstituteError::TooLarge)?);
         *page.status_mut() = substitute.status;
         // Without these headers, a client would not know how to log in, or when to try again.
         for name in [WWW_AUTHENTICATE, RETRY_AFTER] {

@@ -224,7 +224,17 @@ pub trait Substitutes {
 
     /// Called once that page has been fetched. After a failure, the client gets the original
     /// response.
-    fn note_substitution(&self, failure: Option<&str>);
+    fn note_substitution(&self, failure: Option<&SubstituteError>);
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SubstituteError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("the page did not arrive in time")]
+    Late,
+    #[error("the page is too large")]
+    TooLarge,
 }
 
 /// A page that the proxy fetches and sends in place of a response.

@@ -26,7 +26,7 @@ pub use self::edits::HeaderChange;
 pub use self::exchange::{Addresses, Exchange, RetryPolicy};
 pub use self::handler::{
     Alternative, ClientAddress, ConnectionHandler, Decision, Dispatch, Fallback, Forward, Handler,
-    MaybePending, ProxyMode, Substitute, Substitutes, TcpHandler,
+    MaybePending, ProxyMode, Substitute, SubstituteError, Substitutes, TcpHandler,
 };
 pub use super::encoding::BodyEncoder;
 pub use super::lifetime::{Lifetime, LifetimeSource};
