@@ -6,7 +6,7 @@
 //!
 //! 1. The loser does not match the request.
 //! 2. It has the better *rank* (its `Priority`, plus tie-breaks), but an exception demotes it. The
-//!    entry's `standing` holds those exceptions. A *closed* route is one that answers 503.
+//!    entry's `circumstances` hold those exceptions. A *closed* route is one that answers 503.
 //! 3. It has the worse rank.
 
 use std::cmp::Reverse;
@@ -54,7 +54,7 @@ pub(super) fn of(
         let is_winner = winner.is_some_and(|winner| winner.id == entry.id);
         if !is_winner
             && is_relevant_to(listener, entry.route.transport)
-            && fits_host(&entry.route.condition, &request)
+            && entry.route.condition.may_match_host(request.host)
         {
             other_routes.push(entry);
         }
@@ -107,13 +107,13 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
 /// Explains why the route `winner` got the request, although the route `loser` normally takes
 /// precedence. For example, `loser` may have no healthy instance.
 fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
-    if loser.standing.is_down {
+    if loser.circumstances.is_down {
         return "it has no healthy instance".to_owned();
     }
-    if loser.standing.is_unplaced {
+    if loser.circumstances.lacks_listener {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    if loser.route.is_closed() && loser.standing.tls_first.is_none() {
+    if loser.route.is_closed() && loser.circumstances.tls_preference.is_none() {
         return "it is closed, and another service replaces its service".to_owned();
     }
     // On HTTPS, a Traefik router with `tls` can win over a higher-ranked route. A route that
@@ -135,16 +135,6 @@ fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
     // The smaller rank comes first.
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
         && loser.rank() < winner.rank()
-}
-
-/// Returns false if the request's host alone is enough to make the condition fail.
-fn fits_host(condition: &Condition, request: &Request<'_>) -> bool {
-    match condition {
-        Condition::Host(_) | Condition::HostRegex(_) => condition.matches(request),
-        Condition::All(parts) => parts.iter().all(|part| fits_host(part, request)),
-        Condition::Any(parts) => parts.iter().any(|part| fits_host(part, request)),
-        _ => true,
-    }
 }
 
 /// Returns the first part of the condition that the request does not satisfy.

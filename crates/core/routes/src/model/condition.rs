@@ -138,14 +138,7 @@ impl Condition {
     pub fn matches(&self, request: &Request<'_>) -> bool {
         match self {
             Condition::Host(pattern) => host::matches(pattern, request.host),
-            Condition::HostRegex(pattern) => {
-                let name = host::name(request.host);
-                if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-                    pattern.is_match(name.to_ascii_lowercase())
-                } else {
-                    pattern.is_match(name)
-                }
-            }
+            Condition::HostRegex(pattern) => host_matches_regex(request.host, pattern),
             Condition::Path(test) => test.matches(request.path),
             Condition::Method(method) => method.eq_ignore_ascii_case(request.method),
             Condition::Header { name, value } => {
@@ -206,13 +199,13 @@ impl Condition {
         (self.is_bound_to_hosts() && !has_pattern).then_some(hosts)
     }
 
-    /// False if the condition matches no request for this host, which is in lower case.
-    pub fn may_match_host(&self, name: &str) -> bool {
+    /// Returns false if the host alone is enough to make the condition fail.
+    pub fn may_match_host(&self, host: &str) -> bool {
         match self {
-            Condition::Host(pattern) => host::matches(pattern, name),
-            Condition::HostRegex(pattern) => pattern.is_match(name),
-            Condition::All(parts) => parts.iter().all(|part| part.may_match_host(name)),
-            Condition::Any(parts) => parts.iter().any(|part| part.may_match_host(name)),
+            Condition::Host(pattern) => host::matches(pattern, host),
+            Condition::HostRegex(pattern) => host_matches_regex(host, pattern),
+            Condition::All(parts) => parts.iter().all(|part| part.may_match_host(host)),
+            Condition::Any(parts) => parts.iter().any(|part| part.may_match_host(host)),
             _ => true,
         }
     }
@@ -232,6 +225,16 @@ impl Condition {
             Condition::All(_) | Condition::Any(_) => format!("({self})"),
             _ => self.to_string(),
         }
+    }
+}
+
+/// Tests the name in `host`, in lower case and without its port.
+fn host_matches_regex(host: &str, pattern: &Pattern) -> bool {
+    let name = host::name(host);
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        pattern.is_match(name.to_ascii_lowercase())
+    } else {
+        pattern.is_match(name)
     }
 }
 

@@ -45,7 +45,7 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
         }
         if route.transport.is_tcp() {
             tcp_entries.push(entry);
-        } else if is_protected(route) && !entry.standing.is_unplaced {
+        } else if is_protected(route) && !entry.circumstances.lacks_listener {
             protected.add(route);
         }
     }

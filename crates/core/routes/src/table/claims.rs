@@ -179,10 +179,15 @@ pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Prob
     }
 }
 
-/// An unknown listener may be a private one. If the route has no other, it is closed on all, but
-/// only for hosts of its own: otherwise it would hide the routes of other services.
+/// Replaces the listeners that a route names with this balancer's. Returns false if the route must
+/// be dropped.
+///
+/// An unknown listener may be a private one. A route that has no other listener is therefore closed
+/// on all of them, but only if it names hosts. Otherwise it would hide other services' routes.
 fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) -> bool {
     let written = std::mem::take(&mut route.listeners);
+    // Tags often list `web,websecure` for a router with `tls`, which only the second can serve. So
+    // a listener of the wrong kind is a problem only if the route has no other.
     let mut unsuitable = Vec::new();
     for name in &written {
         match settings.listener(name) {
@@ -195,7 +200,6 @@ fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) ->
     }
     route.listeners.order();
     route.listeners.dedup();
-    // Tags often list `web,websecure` for a router with `tls`, which only the second can serve.
     if !route.listeners.is_empty() {
         return true;
     }
@@ -227,7 +231,7 @@ fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) ->
     }
 }
 
-/// None if the service may claim none of the hosts.
+/// Limits a condition to the hosts that the service may claim. Returns `None` if none is left.
 fn confined(
     condition: &Condition,
     service: &str,
@@ -257,7 +261,7 @@ fn confined(
     Some(Condition::all([left, hosts?]))
 }
 
-/// None if only the refused hosts could match.
+/// Removes the refused hosts from a condition. Returns `None` if only they could match.
 fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Option<Condition> {
     let prune = |part| without_hosts(part, is_refused);
     match condition {

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::CollectOrdered as _;
 
-use super::conflicts::{Candidate, Standing, TlsFirst};
+use super::conflicts::{Candidate, Circumstances, TlsPreference};
 use crate::model::Route;
 use crate::settings::{Claim, Listener, Settings};
 
@@ -16,12 +16,13 @@ use crate::settings::{Claim, Listener, Settings};
 pub struct Entry {
     pub id: RouteId,
     pub route: Route,
-    pub(crate) standing: Standing,
+    pub(crate) circumstances: Circumstances,
     pub(super) tls_hosts: Vec<TlsHost>,
     state: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
-/// A table never uses one twice. Other balancers have other ids for the same routes.
+/// Identifies a route in one table, which never reuses an id. Other balancers have other ids for
+/// the same routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RouteId(pub u64);
 
@@ -47,13 +48,15 @@ impl TlsHost {
 impl Entry {
     pub(super) fn new(id: RouteId, candidate: Candidate, settings: &Settings) -> Entry {
         let Candidate {
-            route, standing, ..
+            route,
+            circumstances,
+            ..
         } = candidate;
         let tls_hosts = tls_hosts(&route, settings);
         Entry {
             id,
             route,
-            standing,
+            circumstances,
             tls_hosts,
             state: OnceLock::new(),
         }
@@ -70,17 +73,21 @@ impl Entry {
 
     /// True if no healthy instance declares the route.
     pub fn is_down(&self) -> bool {
-        self.standing.is_down
+        self.circumstances.is_down
     }
 
     /// Orders the entries of a table. See [`Route::rank`].
     pub fn rank(&self) -> impl Ord {
-        let tls_first_id = self.standing.tls_first.as_ref().map(TlsFirst::id);
-        (self.route.rank(), tls_first_id)
+        let tls_preference_id = self
+            .circumstances
+            .tls_preference
+            .as_ref()
+            .map(TlsPreference::id);
+        (self.route.rank(), tls_preference_id)
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
-        (&self.route, &self.standing) == (&other.route, &other.standing)
+        (&self.route, &self.circumstances) == (&other.route, &other.circumstances)
             && self.tls_hosts == other.tls_hosts
     }
 }

@@ -35,7 +35,7 @@ struct Fault {
     /// The hosts whose requests it may hide, or leave without a protection.
     hosts: Hosts,
     /// True for a route on an unknown listener, which hides no route that names a listener.
-    is_unplaced: bool,
+    lacks_listener: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,7 +115,7 @@ impl Assessment {
                 let fault = Fault {
                     subject,
                     hosts: Hosts::Any,
-                    is_unplaced: false,
+                    lacks_listener: false,
                 };
                 assessment.faults.insert(fault, warning.problem.clone());
             }
@@ -126,7 +126,9 @@ impl Assessment {
     pub fn add_route(
         &mut self,
         Candidate {
-            route, standing, ..
+            route,
+            circumstances,
+            ..
         }: &Candidate,
     ) {
         let subject = Subject::Route(route.subject().to_owned());
@@ -141,7 +143,7 @@ impl Assessment {
             let fault = Fault {
                 subject,
                 hosts,
-                is_unplaced: standing.is_unplaced,
+                lacks_listener: circumstances.lacks_listener,
             };
             self.faults.insert(fault, problem.clone());
             return;
@@ -167,7 +169,7 @@ impl Assessment {
                 let fault = Fault {
                     subject,
                     hosts: Hosts::none(),
-                    is_unplaced: false,
+                    lacks_listener: false,
                 };
                 self.faults.insert(fault, problem);
             }
@@ -195,7 +197,7 @@ impl Coverage {
     }
 
     fn is_hurt_by(&self, fault: &Fault) -> bool {
-        let exposed = if fault.is_unplaced {
+        let exposed = if fault.lacks_listener {
             &self.hosts_on_all_listeners
         } else {
             &self.hosts

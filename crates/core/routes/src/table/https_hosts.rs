@@ -83,15 +83,17 @@ impl HttpsHosts {
 /// not show that setting, so such a router reserves its hosts if it protects them.
 fn reserves_its_hosts(
     Entry {
-        route, standing, ..
+        route,
+        circumstances,
+        ..
     }: &Entry,
 ) -> bool {
     let is_router = matches!(route.origin, Origin::Traefik { .. }) && !route.transport.is_tcp();
-    if !is_router || standing.is_unplaced {
+    if !is_router || circumstances.lacks_listener {
         return false;
     }
     let protects = route.is_closed() || route.steps.iter().any(Step::protects);
-    protects || (route.transport == Transport::Https && !standing.is_down)
+    protects || (route.transport == Transport::Https && !circumstances.is_down)
 }
 
 fn written_hosts(route: &Route) -> Vec<&str> {

@@ -65,7 +65,7 @@ type ByHash<T> = FixedHashMap<u64, T, Spread>;
 struct Spread(u64);
 
 impl Index {
-    /// Of the routes that the test accepts, the one with the first rank.
+    /// Returns the route with the best rank among those that the test accepts.
     pub fn find<'a>(
         &'a self,
         host: &str,

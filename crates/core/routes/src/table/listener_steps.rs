@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use crate::model::{AddressSource, Step};
 use crate::settings::Settings;
 
-/// It stays the same object for as long as its steps do not change, so the proxy can keep counters
-/// and compiled state on it.
+/// The steps of one listener. A table keeps the same object for as long as the steps do not change,
+/// so the proxy can attach counters and compiled state to it.
 #[derive(Debug)]
 pub struct ListenerSteps {
     pub listener: String,

@@ -10,7 +10,7 @@ use imbl::GenericHashMap;
 pub(super) use imbl::OrdMap;
 use imbl::shared_ptr::DefaultSharedPtr;
 
-/// It has no random state.
+/// A persistent hash map whose hasher has no random state.
 pub type FixedHashMap<K, V, H> = GenericHashMap<K, V, BuildHasherDefault<H>, DefaultSharedPtr>;
 
 /// An ordered map whose values are each in an [`Arc`].

@@ -40,7 +40,7 @@ use self::resolve::{Inputs, Resolved, WithdrawnVersions};
 use self::service::Service;
 pub use self::service::{Health, Registration};
 pub use self::summary::Summary;
-use self::usage::{Usage, is_unplaced_tls};
+use self::usage::{Usage, is_tls_for_any_listener};
 use crate::model::{
     BackendKey, Connection, Redirect, Request, Route, Step, Warning, challenge_token,
 };
@@ -84,10 +84,10 @@ pub struct Changes {
     pub backends_removed: Vec<BackendKey>,
     /// The services that were resolved again, so that their instances may have other backends.
     pub services_resolved: BTreeSet<String>,
-    /// New and changed ones.
+    /// The hosts that are new, or whose needs have changed.
     pub tls_hosts_set: Vec<TlsHost>,
     pub tls_hosts_removed: Vec<String>,
-    /// Those that are new.
+    /// The warnings that the table did not have before this change.
     pub warnings: Vec<Warning>,
 }
 
@@ -162,7 +162,7 @@ impl Table {
         all.find(|own| own.listener == listener)
     }
 
-    /// Returns the steps that traffic passes: first those of its listener, and then its route's.
+    /// Returns the steps that traffic passes: first its listener's, and then its route's.
     pub fn steps<'a>(
         &'a self,
         listener: &str,
@@ -249,7 +249,7 @@ impl Table {
         let takes = |entry: &Entry| {
             listener.carries(entry.route.transport)
                 && entry.route.matches(&request)
-                && !(has_plain_route && is_unplaced_tls(&entry.route))
+                && !(has_plain_route && is_tls_for_any_listener(&entry.route))
                 && (listener.is_tcp || !self.yields_to_requests(entry, &request))
         };
         conflicts::find(&self.tcp, &request, takes)
@@ -260,7 +260,7 @@ impl Table {
         self.usage.has_tls_routes(listener)
     }
 
-    /// The same for a client that a plain TCP route would take.
+    /// True if a TCP route waits for TLS even though this listener also has a plain TCP route.
     pub fn has_own_tls_routes(&self, listener: &str) -> bool {
         self.usage.has_own_tls_routes(listener)
     }

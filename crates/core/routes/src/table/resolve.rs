@@ -86,7 +86,7 @@ struct Resolver<'a> {
     names: &'a Names,
     suppliers: Suppliers,
     foreign_names: SortedSet<Name>,
-    /// Of the current route.
+    /// How many more middlewares and steps the current route may have.
     parts_left: usize,
     /// The problems of the current route that do not keep it from serving.
     lesser_problems: Vec<Problem>,
@@ -94,8 +94,8 @@ struct Resolver<'a> {
 }
 
 impl WithdrawnVersions {
-    /// None if all versions of the service have identical definitions. Other services then keep
-    /// the protections that they borrow, even if this service's routes exceed its memory limit.
+    /// Returns `None` if all versions of the service have identical definitions. Other services
+    /// then keep the protections that they borrow, even if this service exceeds its memory limit.
     pub fn of(inputs: Inputs<'_>) -> Option<WithdrawnVersions> {
         if inputs.service.has_uniform_definitions() {
             return None;
@@ -286,7 +286,7 @@ impl Resolved {
         let mut unions = Unions::default();
         for (key, mut candidate) in conflicts::merge_versions(newest_first, &mut self.warnings) {
             unions.unite(&mut candidate.route);
-            candidate.standing.is_down = is_down;
+            candidate.circumstances.is_down = is_down;
             self.routes.insert(Arc::new(key), candidate);
         }
         for own in self.backends.values_mut() {
@@ -554,16 +554,17 @@ fn admit(
     if !is_admitted {
         return None;
     }
-    let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
+    let lacks_listener = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
     if let Err(problem) = claims::check_route(&route, settings) {
         warnings.insert(route.warning(problem.clone(), Effect::Closed));
         route.steps = Vec::new();
         route.action = Action::Closed(problem);
     }
     let mut candidate = Candidate::new(route);
-    candidate.standing.is_unplaced = is_unplaced;
+    candidate.circumstances.lacks_listener = lacks_listener;
     Some(candidate)
 }
 
-/// Including the parts of all chains. It also ends a chain that contains itself.
+/// The most middlewares and steps of one route, counting the contents of its chains. This limit
+/// also ends a chain that contains itself.
 const PARTS_PER_ROUTE_MAX: usize = 64;

@@ -28,9 +28,9 @@ pub struct Registration<'a> {
 /// Ordered from best to worst. Only the tags of a service's healthiest instances count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// None of its checks is critical.
+    /// None of the instance's checks is critical.
     Passing,
-    /// Its agent is away or has not run the checks yet, so the instance may well be working.
+    /// The instance may well be working, but its agent is away or has not run the checks yet.
     Unchecked,
     Failing,
 }
@@ -66,7 +66,7 @@ struct ReadSet<'a> {
     latest: Registration<'a>,
     /// The lowest index among all its instances.
     first_index: u64,
-    /// None until it is read, and if it does not fit into the memory.
+    /// What the tags declare. `None` until they are read, and if they do not fit into the memory.
     version: Option<NumberedVersion>,
 }
 
@@ -298,7 +298,7 @@ impl<'a> VersionReader<'a> {
         }
     }
 
-    /// None if the tags do not fit.
+    /// Reads a set of tags. Returns `None` if it does not fit into the memory.
     fn read(&mut self, tags: &[String]) -> Option<NumberedVersion> {
         let admitted = self
             .version_of(tags)

@@ -54,7 +54,7 @@ fn warnings(table: &Table) -> Vec<Warning> {
         }
     }
 
-    let serving = table.entries().filter(|entry| !entry.standing.is_down);
+    let serving = table.entries().filter(|entry| !entry.circumstances.is_down);
     warnings.extend(cookies::warnings(serving.map(|entry| &entry.route)));
 
     for entry in table.entries() {

@@ -16,8 +16,8 @@ pub(super) struct Usage {
     hosts: ArcMap<String, HostUsage>,
     /// The TCP routes for TLS, by listener. The operator's for all listeners have an empty name.
     tls_routes: ArcMap<String, isize>,
-    /// Those that are [`is_unplaced_tls`].
-    unplaced_tls_routes: isize,
+    /// The number of TCP routes for TLS whose tags name no listener.
+    tls_routes_for_any_listener: isize,
     /// The rules of the routes that need a client certificate, and whose hosts `hosts` cannot tell.
     hostless_certificate_routes: ArcMap<Condition, isize>,
     /// The routes that accept TLS 1.2, and whose hosts `hosts` cannot tell.
@@ -35,7 +35,7 @@ struct HostUsage {
     /// Only the routes for all listeners.
     https: HttpsRoutes,
     /// The routes that name their listeners, by listener.
-    placed_https: Vec<(String, HttpsRoutes)>,
+    https_by_listener: Vec<(String, HttpsRoutes)>,
 }
 
 /// The numbers of routes for requests that name a host.
@@ -81,8 +81,8 @@ impl Usage {
             if accepts_tls12 && !has_simple_hosts(&route.condition) {
                 self.hostless_tls12_routes += step;
             }
-            if is_unplaced_tls(route) {
-                self.unplaced_tls_routes += step;
+            if is_tls_for_any_listener(route) {
+                self.tls_routes_for_any_listener += step;
             } else if is_tls(route) {
                 let everywhere = route.listeners.is_empty().then(String::new);
                 for listener in route.listeners.iter().chain(&everywhere) {
@@ -129,7 +129,7 @@ impl Usage {
         self.hosts.keys().filter_map(|name| self.tls_host(name))
     }
 
-    /// The name is in lower case.
+    /// True if a route for the host `name`, in lower case, needs a client certificate.
     pub fn asks_client_certificate(&self, name: &str) -> bool {
         let mut matching = self.matching_hosts(name);
         let mut hostless = self.hostless_certificate_routes.iter();
@@ -137,12 +137,14 @@ impl Usage {
             || matching.any(|usage| usage.with_client_certificate > 0)
     }
 
+    /// True if the host has routes, and all of them refuse TLS 1.2.
     pub fn needs_tls13(&self, name: &str) -> bool {
+        if self.hostless_tls12_routes > 0 {
+            return false;
+        }
         let name = name.to_ascii_lowercase();
         let mut matching = self.matching_hosts(&name).peekable();
-        self.hostless_tls12_routes == 0
-            && matching.peek().is_some()
-            && matching.all(|usage| usage.with_tls13 == usage.all)
+        matching.peek().is_some() && matching.all(|usage| usage.with_tls13 == usage.all)
     }
 
     /// Returns the counts for a name in lower case, and for each pattern that covers it.
@@ -159,15 +161,16 @@ impl Usage {
             return HttpsRoutes::default();
         };
         let mut routes = usage.https;
-        if let Some((_, placed)) = usage.placed_https.iter().find(|(own, _)| own == listener) {
-            routes.all += placed.all;
-            routes.of_operator += placed.of_operator;
+        let mut by_listener = usage.https_by_listener.iter();
+        if let Some((_, on_listener)) = by_listener.find(|(name, _)| name == listener) {
+            routes.all += on_listener.all;
+            routes.of_operator += on_listener.of_operator;
         }
         routes
     }
 
     pub fn has_tls_routes(&self, listener: &str) -> bool {
-        self.unplaced_tls_routes > 0 || self.has_own_tls_routes(listener)
+        self.tls_routes_for_any_listener > 0 || self.has_own_tls_routes(listener)
     }
 
     pub fn has_own_tls_routes(&self, listener: &str) -> bool {
@@ -183,7 +186,7 @@ impl Usage {
         let mut usage = self.hosts.take(host.name.as_str());
         for listener in route.listeners.iter().filter(|_| !route.transport.is_tcp()) {
             match usage
-                .placed_https
+                .https_by_listener
                 .iter_mut()
                 .find(|(own, _)| own == listener)
             {
@@ -191,11 +194,13 @@ impl Usage {
                 None => {
                     let mut routes = HttpsRoutes::default();
                     count(&mut routes);
-                    usage.placed_https.push((listener.clone(), routes));
+                    usage.https_by_listener.push((listener.clone(), routes));
                 }
             }
         }
-        usage.placed_https.retain(|(_, routes)| routes.all != 0);
+        usage
+            .https_by_listener
+            .retain(|(_, routes)| routes.all != 0);
         usage.all += step;
         usage.with_tls13 += step * isize::from(route.tls.needs_tls13);
         usage.with_acme += step * isize::from(host.wants_acme);
@@ -215,7 +220,7 @@ fn backends_of(all: &[Arc<ListenerSteps>]) -> impl Iterator<Item = &BackendKey> 
 }
 
 /// True for a TCP route for TLS from tags that name no listener.
-pub(super) fn is_unplaced_tls(route: &Route) -> bool {
+pub(super) fn is_tls_for_any_listener(route: &Route) -> bool {
     is_tls(route) && route.listeners.is_empty() && route.origin.service().is_some()
 }
 
@@ -226,13 +231,13 @@ fn is_tls(route: &Route) -> bool {
     )
 }
 
-/// True if it matches only whole names, and patterns such as `*.example.org`.
+/// True if a condition matches only whole names, and patterns such as `*.example.org`.
 fn has_simple_hosts(condition: &Condition) -> bool {
     let is_simple = |host: &&str| !host.strip_prefix("*.").unwrap_or(host).contains('*');
     condition.is_bound_to_hosts() && condition.named_hosts().iter().all(is_simple)
 }
 
-/// Returns the new count.
+/// Adds `step` to the count of `key`, and returns the new count.
 pub(super) fn add<K: Ord + Clone>(counts: &mut ArcMap<K, isize>, key: &K, step: isize) -> isize {
     let count = counts.get(key).copied().unwrap_or(0) + step;
     if count == 0 {

@@ -2,17 +2,17 @@
 //!
 //! Instances of a service whose tags declare the same are a *version*. The routes with one
 //! [`MatchKey`] are merged twice: `versions` merges those of one service, and `services` merges the
-//! results. At a request, `takeover` and `tls_first` say which matching routes are passed over.
+//! results. At a request, `takeover` and `tls_preference` say which matching routes are passed over.
 //!
 //! Invariant: no request bypasses the protections in an instance's tags. A route leads only to
 //! instances whose protections it applies. A request skips a protected route only if it skips the
-//! whole service (`takeover`), or if the same version has a router with `tls` for it (`tls_first`).
+//! whole service (`takeover`), or if the same version has a router with `tls` for it (`tls_preference`).
 
 pub(super) mod backends;
 mod protections;
 mod services;
 mod takeover;
-mod tls_first;
+mod tls_preference;
 mod versions;
 
 use tribune_ordering::Order as _;
@@ -20,7 +20,7 @@ use tribune_ordering::Order as _;
 pub(super) use self::protections::{ProtectionProfile, fingerprint};
 pub(super) use self::services::merge_services;
 pub(super) use self::takeover::find;
-pub(super) use self::tls_first::{TlsFirst, prefer_tls_routers};
+pub(super) use self::tls_preference::{TlsPreference, prefer_tls_routers};
 pub(super) use self::versions::{VersionRoutes, merge_versions};
 use crate::model::{Action, BackendKey, Condition, Priority, Route, Split, Step, Transport};
 
@@ -32,14 +32,14 @@ pub(super) struct MatchKey {
     listeners: Vec<String>,
     condition: Condition,
     /// Versions that choose differently over HTTPS cannot share a route.
-    tls_first_id: Option<u64>,
+    tls_preference_id: Option<u64>,
 }
 
 /// A route that competes for requests.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub route: Route,
-    pub standing: Standing,
+    pub circumstances: Circumstances,
     /// A fingerprint of the steps and the TLS options that the tags give the route, before it takes
     /// on the protections of other routes.
     definition_fingerprint: u64,
@@ -47,15 +47,15 @@ pub(super) struct Candidate {
 
 /// The facts that decide whether a matching route is passed over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Circumstances {
     /// True if the instances that declare the route are all unhealthy.
     pub is_down: bool,
     /// True if the route is closed because the balancer has none of its listeners.
-    pub is_unplaced: bool,
+    pub lacks_listener: bool,
     /// The services that also declare a route for exactly these requests.
     pub other_services: Vec<String>,
     /// Set for a router without `tls`, if its version may prefer a router with `tls` over HTTPS.
-    pub tls_first: Option<TlsFirst>,
+    pub tls_preference: Option<TlsPreference>,
 }
 
 impl Candidate {
@@ -63,7 +63,7 @@ impl Candidate {
         Candidate {
             definition_fingerprint: definition_of(&route),
             route,
-            standing: Standing::default(),
+            circumstances: Circumstances::default(),
         }
     }
 
@@ -73,7 +73,11 @@ impl Candidate {
             transport: self.route.transport,
             listeners: self.route.listeners.clone(),
             condition: self.route.condition.clone(),
-            tls_first_id: self.standing.tls_first.as_ref().map(TlsFirst::id),
+            tls_preference_id: self
+                .circumstances
+                .tls_preference
+                .as_ref()
+                .map(TlsPreference::id),
         }
     }
 

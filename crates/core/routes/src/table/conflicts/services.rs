@@ -14,7 +14,8 @@ pub(in crate::table) fn merge_services(
     all: &[&Candidate],
     warnings: &mut SortedSet<Warning>,
 ) -> Option<Candidate> {
-    let state = |candidate: &Candidate| (candidate.route.is_closed(), candidate.standing.is_down);
+    let state =
+        |candidate: &Candidate| (candidate.route.is_closed(), candidate.circumstances.is_down);
     let best = *all.iter().min_by_key(|candidate| state(candidate))?;
     if all.len() == 1 {
         return Some(best.clone());
@@ -24,7 +25,7 @@ pub(in crate::table) fn merge_services(
     for candidate in all {
         if state(candidate) == state(best) {
             rivals.push(*candidate);
-        } else if !candidate.standing.is_down {
+        } else if !candidate.circumstances.is_down {
             warnings.insert(conflict(&candidate.route, &best.route, Effect::Dropped));
         }
     }
@@ -38,8 +39,10 @@ pub(in crate::table) fn merge_services(
         .iter()
         .filter_map(|candidate| candidate.route.origin.service())
         .filter(|service| Some(*service) != merged.route.origin.service());
-    merged.standing.other_services = other_services.map(str::to_owned).collect();
-    merged.standing.is_unplaced = all.iter().all(|candidate| candidate.standing.is_unplaced);
+    merged.circumstances.other_services = other_services.map(str::to_owned).collect();
+    merged.circumstances.lacks_listener = all
+        .iter()
+        .all(|candidate| candidate.circumstances.lacks_listener);
     Some(merged)
 }
 

@@ -12,7 +12,7 @@ use tribune_balancer_core::matcher::host;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::protections::{Protections, has_restriction_kinds_of};
-use super::tls_first::is_router_without_tls;
+use super::tls_preference::is_router_without_tls;
 use crate::model::{Condition, Priority, Request};
 use crate::table::{Entry, Index};
 
@@ -23,7 +23,7 @@ pub(in crate::table) fn find<'a>(
     matches: impl Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
     let first = index.find(request.host, request.path, &matches)?;
-    let may_yield = request.is_tls && first.standing.tls_first.is_some();
+    let may_yield = request.is_tls && first.circumstances.tls_preference.is_some();
     if can_serve(first) && !may_yield {
         return Some(first);
     }
@@ -46,7 +46,8 @@ fn find_among_all<'a>(
     // The best route of each service that would lose the request to `next`.
     let mut passed_over = SortedMap::new();
     for entry in competing.iter().take_while(|entry| !can_serve(entry)) {
-        let is_for_other_listener = entry.standing.is_unplaced && has_explicit_listeners(next);
+        let is_for_other_listener =
+            entry.circumstances.lacks_listener && has_explicit_listeners(next);
         for service in declarers(entry) {
             if leads_to(next, service) {
                 return Some(first);
@@ -72,7 +73,7 @@ fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry
         .filter(|entry| has_explicit_listeners(entry));
     let placed_services: SortedSet<&str> = placed.flat_map(|entry| declarers(entry)).collect();
     let is_for_other_listener = |entry: &Entry| {
-        entry.standing.is_unplaced
+        entry.circumstances.lacks_listener
             && declarers(entry).all(|service| placed_services.contains(service))
     };
     let all = matching.iter().copied();
@@ -89,8 +90,8 @@ fn without_plain_http_routers<'a>(
     let mut first_skipped_priority: Option<Priority> = None;
     for &entry in matching {
         let route = &entry.route;
-        let tls_first = entry.standing.tls_first.as_ref();
-        if tls_first.is_some_and(|preference| !preference.permits(route, request)) {
+        let tls_preference = entry.circumstances.tls_preference.as_ref();
+        if tls_preference.is_some_and(|preference| !preference.permits(route, request)) {
             if can_serve(entry) {
                 first_skipped_priority.get_or_insert(route.priority);
             }
@@ -124,12 +125,16 @@ fn is_replaced(service: &str, matching: &[&Arc<Entry>], host: &str) -> bool {
 }
 
 fn can_serve(entry: &Entry) -> bool {
-    !entry.standing.is_down && !entry.route.is_closed()
+    !entry.circumstances.is_down && !entry.route.is_closed()
 }
 
 /// Returns the services whose tags declare a route.
 fn declarers(entry: &Entry) -> impl Iterator<Item = &str> {
-    let others = entry.standing.other_services.iter().map(String::as_str);
+    let others = entry
+        .circumstances
+        .other_services
+        .iter()
+        .map(String::as_str);
     entry.route.origin.service().into_iter().chain(others)
 }
 

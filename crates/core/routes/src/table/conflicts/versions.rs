@@ -3,6 +3,8 @@
 //! Versions that declare a route for the same requests share it. The route behaves as the newest
 //! version says, and applies the protections of all versions to which it leads.
 
+use std::borrow::Cow;
+
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::protections::{ProtectionProfile, Protections};
@@ -105,7 +107,8 @@ fn merge_key(
     let Some(newest) = working.next() else {
         let mut all = by_version.iter().flatten();
         let mut closed = all.clone().find(is_closed)?.clone();
-        closed.standing.is_unplaced = all.all(|candidate| candidate.standing.is_unplaced);
+        closed.circumstances.lacks_listener =
+            all.all(|candidate| candidate.circumstances.lacks_listener);
         return Some(closed);
     };
 
@@ -155,12 +158,12 @@ fn leader_among(version_routes: &[Candidate]) -> Option<&Candidate> {
 
 /// Takes a version's routes with one key. Returns the leading one, plus the compatible protections
 /// of the others.
-fn leader_with_compatible_protections(version_routes: &[Candidate]) -> Option<Route> {
-    let mut route = leader_among(version_routes)?.route.clone();
+fn leader_with_compatible_protections(version_routes: &[Candidate]) -> Option<Cow<'_, Route>> {
+    let mut route = Cow::Borrowed(&leader_among(version_routes)?.route);
     for other in version_routes {
         let protections = Protections::of(&other.route);
-        if protections.fit_into(&route) {
-            protections.add_to(&mut route);
+        if !protections.are_applied_by(&route) && protections.fit_into(&route) {
+            protections.add_to(route.to_mut());
         }
     }
     Some(route)

@@ -17,7 +17,7 @@ use crate::table::hosts::Hosts;
 
 /// A version's HTTP routes for the hosts at which a router without `tls` outranks one with it.
 #[derive(Clone, Debug)]
-pub(crate) struct TlsFirst {
+pub(crate) struct TlsPreference {
     /// Versions that always make the same choice have the same id.
     id: u64,
     /// The routes in the order of rank.
@@ -29,11 +29,11 @@ struct OwnRoute {
     route: Route,
     /// True for a router without `tls` that could be meant only for plain HTTP.
     may_be_for_http: bool,
-    is_unplaced: bool,
+    lacks_listener: bool,
 }
 
 /// Warns about each router of a version that outranks a router with `tls` without having `tls`
-/// itself. The routers without `tls` for the hosts concerned get a `TlsFirst`. Returns true if
+/// itself. The routers without `tls` for the hosts concerned get a `TlsPreference`. Returns true if
 /// there are any.
 pub(in crate::table) fn prefer_tls_routers(
     routes: &mut [Candidate],
@@ -47,10 +47,10 @@ pub(in crate::table) fn prefer_tls_routers(
     let is_concerned =
         |route: &Route| !route.transport.is_tcp() && Hosts::of(route).overlap(&contested);
     let concerned = routes.iter().filter(|own| is_concerned(&own.route));
-    let tls_first = TlsFirst::new(concerned.collect(), settings);
+    let tls_preference = TlsPreference::new(concerned.collect(), settings);
     for candidate in routes {
         if is_router_without_tls(&candidate.route) && is_concerned(&candidate.route) {
-            candidate.standing.tls_first = Some(tls_first.clone());
+            candidate.circumstances.tls_preference = Some(tls_preference.clone());
         }
     }
     true
@@ -87,8 +87,8 @@ fn contested_hosts(
     contested
 }
 
-impl TlsFirst {
-    fn new(mut candidates: Vec<&Candidate>, settings: &Settings) -> TlsFirst {
+impl TlsPreference {
+    fn new(mut candidates: Vec<&Candidate>, settings: &Settings) -> TlsPreference {
         candidates.order_by(|one, other| one.route.rank().cmp(&other.route.rank()));
 
         let mut routes = Vec::new();
@@ -97,12 +97,12 @@ impl TlsFirst {
             let own = OwnRoute {
                 route: candidate.route.clone(),
                 may_be_for_http: may_be_for_http(&candidate.route, settings),
-                is_unplaced: candidate.standing.is_unplaced,
+                lacks_listener: candidate.circumstances.lacks_listener,
             };
             let is_public_path = is_public_path(&own.route);
             let state = [
                 own.may_be_for_http,
-                own.is_unplaced,
+                own.lacks_listener,
                 own.route.is_closed(),
                 is_public_path,
             ];
@@ -110,7 +110,7 @@ impl TlsFirst {
             fingerprints.push(fingerprint(&(candidate.key(), protections, state)));
             routes.push(own);
         }
-        TlsFirst {
+        TlsPreference {
             id: fingerprint(&fingerprints),
             routes: routes.into(),
         }
@@ -142,7 +142,7 @@ impl TlsFirst {
             .filter(|own| own.route.matches(request))
             .collect();
         if matching.iter().any(|own| !own.route.listeners.is_empty()) {
-            matching.retain(|own| !own.is_unplaced);
+            matching.retain(|own| !own.lacks_listener);
         }
         if !matching.first()?.may_be_for_http {
             return None;
@@ -162,13 +162,13 @@ impl TlsFirst {
     }
 }
 
-impl PartialEq for TlsFirst {
-    fn eq(&self, other: &TlsFirst) -> bool {
+impl PartialEq for TlsPreference {
+    fn eq(&self, other: &TlsPreference) -> bool {
         self.id == other.id
     }
 }
 
-impl Eq for TlsFirst {}
+impl Eq for TlsPreference {}
 
 /// True if `plain` has every kind of access restriction that `secure` has, and one that differs. A
 /// closed route counts as the strictest, because it may ask for a restriction that Tribune lacks.
