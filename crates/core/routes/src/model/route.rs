@@ -156,23 +156,36 @@ impl Route {
         matches!(self.action, Action::Closed(_))
     }
 
-    /// Orders the routes that match a request, and the smallest wins. After the priority, a route
-    /// for one protocol or some listeners comes before one for all. The rest only makes the order
-    /// the same on every balancer.
+    /// False if the route is on every listener.
+    pub fn names_listeners(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
+    /// Orders the routes that match a request, and the smallest wins. Among routes with the same
+    /// precedence, the name of the service decides, and then the name of the router.
     pub fn rank(&self) -> impl Ord {
+        (
+            self.precedence(),
+            &self.origin,
+            Reverse(self.transport),
+            &self.listeners,
+            &self.condition,
+        )
+    }
+
+    /// The part of the rank that does not depend on names. After the priority, a route for one
+    /// protocol or some listeners comes before one for all.
+    pub(crate) fn precedence(&self) -> impl Ord + use<> {
         // A plain TCP route takes every connection, so routes that test the server name come first.
         let is_last =
             self.transport == Transport::Tcp && !matches!(self.origin, Origin::Settings { .. });
         let is_for_both_schemes = self.transport == Transport::HttpOrHttps;
+        let is_on_all_listeners = !self.names_listeners();
         (
             is_last,
-            &self.priority,
-            (is_for_both_schemes, self.listeners.is_empty()),
-            // Services that share a router have the same name for it, so sharing keeps its place.
-            (self.subject(), &self.origin),
-            Reverse(self.transport),
-            &self.listeners,
-            &self.condition,
+            self.priority,
+            is_for_both_schemes,
+            is_on_all_listeners,
         )
     }
 

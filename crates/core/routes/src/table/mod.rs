@@ -196,7 +196,8 @@ impl Table {
         self.set_service(name, &instances)
     }
 
-    /// Finds the route of a request. It allocates only for a path with several spellings.
+    /// Finds the route of a request. The usual case, a working route for a path with only one
+    /// spelling, allocates no memory.
     ///
     /// # Errors
     /// If no route, or more than one, is for the request.

@@ -1,14 +1,15 @@
 //! Decides what happens when the tags of several instances claim the same requests. See ADR 46.
 //!
 //! Instances of a service whose tags declare the same are a *version*. The routes with one
-//! [`MatchKey`] are merged twice: `versions` merges those of one service, and `services` merges the
-//! results. At a request, `takeover` and `tls_preference` say which matching routes are passed over.
+//! [`MatchKey`] are merged twice: `versions` merges the routes of one service, and `services`
+//! merges the results. `lookup` then chooses among the routes that match a request.
 //!
 //! Invariant: no request bypasses the protections in an instance's tags. A route leads only to
 //! instances whose protections it applies. A request skips a protected route only if it skips the
-//! whole service (`takeover`), or if the same version has a router with `tls` for it (`tls_preference`).
+//! whole service (`takeover`), or if the same version prefers another router (`tls_preference`).
 
 pub(super) mod backends;
+mod lookup;
 mod protections;
 mod services;
 mod takeover;
@@ -17,9 +18,9 @@ mod versions;
 
 use tribune_ordering::Order as _;
 
+pub(super) use self::lookup::find;
 pub(super) use self::protections::{ProtectionProfile, fingerprint};
 pub(super) use self::services::merge_services;
-pub(super) use self::takeover::find;
 pub(super) use self::tls_preference::{TlsPreference, prefer_tls_routers};
 pub(super) use self::versions::{VersionRoutes, merge_versions};
 use crate::model::{Action, BackendKey, Condition, Priority, Route, Split, Step, Transport};

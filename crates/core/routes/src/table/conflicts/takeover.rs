@@ -1,6 +1,6 @@
-//! Chooses among the routes that match a request. The route with the best rank gets the request.
+//! Decides whether a working route may get the requests of a route that is closed or down.
 //!
-//! If that route is closed or down, the next working route gets the request on two conditions:
+//! The next working route gets them on two conditions:
 //!
 //! - The failed service is *replaced*: another service has a working route with the same rule as
 //!   one of its matching routes.
@@ -9,139 +9,57 @@
 use std::sync::Arc;
 
 use tribune_balancer_core::matcher::host;
-use tribune_sorted::{SortedMap, SortedSet};
+use tribune_sorted::SortedMap;
 
-use super::protections::{Protections, has_restriction_kinds_of};
-use super::tls_preference::is_router_without_tls;
-use crate::model::{Condition, Priority, Request};
-use crate::table::{Entry, Index};
+use super::protections::has_restriction_kinds_of;
+use crate::model::Condition;
+use crate::table::Entry;
 
-/// Returns the route that gets a request, among those that `matches` accepts.
-pub(in crate::table) fn find<'a>(
-    index: &'a Index,
-    request: &Request<'_>,
-    matches: impl Fn(&Entry) -> bool,
+/// Returns the route that gets a request for `host`. `competing` are the routes that may get it, in
+/// the order of rank. They are some of the `matching` routes.
+pub(super) fn choose<'a>(
+    competing: &[&'a Arc<Entry>],
+    matching: &[&Arc<Entry>],
+    host: &str,
 ) -> Option<&'a Arc<Entry>> {
-    let first = index.find(request.host, request.path, &matches)?;
-    let may_yield = request.is_tls && first.circumstances.tls_preference.is_some();
-    if can_serve(first) && !may_yield {
-        return Some(first);
-    }
-    find_among_all(index, request, &matches)
-}
-
-#[cold]
-fn find_among_all<'a>(
-    index: &'a Index,
-    request: &Request<'_>,
-    matches: &dyn Fn(&Entry) -> bool,
-) -> Option<&'a Arc<Entry>> {
-    let matching = without_other_listeners(&index.find_all(request.host, request.path, matches));
-    let competing = without_plain_http_routers(&matching, request);
     let first = competing.first().copied()?;
-    let Some(next) = competing.iter().copied().find(|entry| can_serve(entry)) else {
+    let Some(next) = competing.iter().copied().find(|entry| entry.can_serve()) else {
         return Some(first);
     };
 
     // The best route of each service that would lose the request to `next`.
     let mut passed_over = SortedMap::new();
-    for entry in competing.iter().take_while(|entry| !can_serve(entry)) {
-        let is_for_other_listener =
-            entry.circumstances.lacks_listener && has_explicit_listeners(next);
-        for service in declarers(entry) {
-            if leads_to(next, service) {
-                return Some(first);
-            }
-            if !is_for_other_listener {
-                passed_over.entry(service).or_insert(&entry.route);
-            }
+    for entry in competing.iter().take_while(|entry| !entry.can_serve()) {
+        if entry.declarers().any(|service| next.leads_to(service)) {
+            return Some(first);
+        }
+        // A route that lacks a listener here has no claim against one that names this listener.
+        if entry.circumstances.lacks_listener && next.route.names_listeners() {
+            continue;
+        }
+        for service in entry.declarers() {
+            passed_over.entry(service).or_insert(&entry.route);
         }
     }
     let may_take_over = passed_over.iter().all(|(service, route)| {
         let stays_protected = has_restriction_kinds_of(&next.route, route)
-            || is_same_rule(&next.route.condition, &route.condition, request.host);
-        stays_protected && is_replaced(service, &matching, request.host)
+            || is_same_rule(&next.route.condition, &route.condition, host);
+        stays_protected && is_replaced(service, matching, host)
     });
     Some(if may_take_over { next } else { first })
 }
 
-/// Removes the routes that are meant for another balancer. If a service names this listener in one
-/// route, then an unknown listener name in another of its routes must belong to another balancer.
-fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry>> {
-    let placed = matching
-        .iter()
-        .filter(|entry| has_explicit_listeners(entry));
-    let placed_services: SortedSet<&str> = placed.flat_map(|entry| declarers(entry)).collect();
-    let is_for_other_listener = |entry: &Entry| {
-        entry.circumstances.lacks_listener
-            && declarers(entry).all(|service| placed_services.contains(service))
-    };
-    let all = matching.iter().copied();
-    all.filter(|entry| !is_for_other_listener(entry)).collect()
-}
-
-/// Removes the routers without `tls` whose version prefers its router with `tls`. The unprotected
-/// routers without `tls` that rank below one of them go too, so that they do not catch the request.
-fn without_plain_http_routers<'a>(
-    matching: &[&'a Arc<Entry>],
-    request: &Request<'_>,
-) -> Vec<&'a Arc<Entry>> {
-    let mut competing = Vec::new();
-    let mut first_skipped_priority: Option<Priority> = None;
-    for &entry in matching {
-        let route = &entry.route;
-        let tls_preference = entry.circumstances.tls_preference.as_ref();
-        if tls_preference.is_some_and(|preference| !preference.permits(route, request)) {
-            if can_serve(entry) {
-                first_skipped_priority.get_or_insert(route.priority);
-            }
-            continue;
-        }
-        let ranks_below_skipped =
-            first_skipped_priority.is_some_and(|priority| priority.outranks(route.priority));
-        let is_unprotected = Protections::of(route).is_empty() && !route.is_closed();
-        if !(ranks_below_skipped && is_router_without_tls(route) && is_unprotected) {
-            competing.push(entry);
-        }
-    }
-    competing
-}
-
-fn has_explicit_listeners(entry: &Entry) -> bool {
-    !entry.route.listeners.is_empty()
-}
-
 /// True if another service has a working route with the same rule as one of this service's routes.
 fn is_replaced(service: &str, matching: &[&Arc<Entry>], host: &str) -> bool {
-    let is_own = |entry: &&&Arc<Entry>| declarers(entry).any(|declarer| declarer == service);
+    let is_own = |entry: &&&Arc<Entry>| entry.declarers().any(|declarer| declarer == service);
     let is_working_rival = |entry: &&&Arc<Entry>| {
         let is_from_tags = entry.route.origin.service().is_some();
-        is_from_tags && can_serve(entry) && !leads_to(entry, service)
+        is_from_tags && entry.can_serve() && !entry.leads_to(service)
     };
     matching.iter().filter(is_working_rival).any(|rival| {
         let mut own = matching.iter().filter(is_own);
         own.any(|own| is_same_rule(&own.route.condition, &rival.route.condition, host))
     })
-}
-
-fn can_serve(entry: &Entry) -> bool {
-    !entry.circumstances.is_down && !entry.route.is_closed()
-}
-
-/// Returns the services whose tags declare a route.
-fn declarers(entry: &Entry) -> impl Iterator<Item = &str> {
-    let others = entry
-        .circumstances
-        .other_services
-        .iter()
-        .map(String::as_str);
-    entry.route.origin.service().into_iter().chain(others)
-}
-
-fn leads_to(entry: &Entry, service: &str) -> bool {
-    let route = &entry.route;
-    route.origin.service() == Some(service)
-        || route.action.backends().any(|key| key.service == service)
 }
 
 /// True if two conditions are equal, or if both name this host and differ only in further hosts.

@@ -141,7 +141,8 @@ impl TlsPreference {
             .iter()
             .filter(|own| own.route.matches(request))
             .collect();
-        if matching.iter().any(|own| !own.route.listeners.is_empty()) {
+        // As in `lookup`, routes for another balancer's listener do not compete.
+        if matching.iter().any(|own| own.route.names_listeners()) {
             matching.retain(|own| !own.lacks_listener);
         }
         if !matching.first()?.may_be_for_http {

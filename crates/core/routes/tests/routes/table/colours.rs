@@ -415,6 +415,33 @@ fn sharing_a_router_does_not_move_it_ahead_of_one_with_the_same_priority() {
 }
 
 #[test]
+fn among_equal_priorities_the_name_of_the_service_decides_before_the_name_of_the_router() {
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[ROOT, "root.priority=5"]);
+    set(&mut table, "green", true, &[ADMIN, "admin.priority=5"]);
+    let served_by = |table: &Table| {
+        let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+        route.origin.service().unwrap().to_owned()
+    };
+    assert_eq!(served_by(&table), "blue");
+
+    // The shared router does not lead to green, so green's order does not matter.
+    set(&mut table, "red", true, &[ROOT, "root.priority=5"]);
+    assert_eq!(served_by(&table), "blue");
+}
+
+#[test]
+fn a_disabled_router_keeps_its_place_when_another_service_serves_its_rule() {
+    let admin = [ADMIN, "admin.priority=5"];
+    let blue = [ROOT, "root.priority=5", "admin.middlewares=unknown"];
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[&admin[..], &blue].concat());
+    set(&mut table, "green", true, &admin);
+    let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+    assert_eq!(route.origin.service(), Some("green"));
+}
+
+#[test]
 fn an_open_router_of_another_service_takes_no_request_on_its_way_to_a_tls_router() {
     let shop = [ROOT, "root.tls=true", WIDER, "plain.middlewares=https"];
     let mut table = table(json!({}));
