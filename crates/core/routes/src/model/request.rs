@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use tribune_balancer_core::matcher::host;
+
 /// An HTTP request for which a route is to be found.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -53,8 +55,7 @@ impl Request<'_> {
     /// Returns the port that the client has asked for: the one in its host, or else the default
     /// port of its scheme.
     pub fn port(&self) -> u16 {
-        let in_host = self.host.rsplit_once(':');
-        match in_host.and_then(|(_, port)| port.parse().ok()) {
+        match host::port(self.host) {
             Some(port) => port,
             None if self.is_secure() => 443,
             None => 80,

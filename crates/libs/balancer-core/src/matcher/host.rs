@@ -23,8 +23,15 @@ fn without_port(host: &[u8]) -> &[u8] {
     before_digits.strip_suffix(b":").unwrap_or(host)
 }
 
+/// Splits a host into its name and the rest, which is empty or a `:` with the digits of a port.
+fn split_port(host: &str) -> (&str, &str) {
+    host.split_at(without_port(host.as_bytes()).len())
+}
+
 fn is_name_byte(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"-._~!$%&'()*+,;=".contains(byte)
+    // Nearly all hosts consist of the first kind, which is quicker to test.
+    let is_common = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    is_common || b"_~!$%&'()*+,;=".contains(byte)
 }
 
 /// Returns true for an IPv6 address, optionally followed by `%` and a zone.
@@ -60,11 +67,14 @@ fn matches_whole(pattern: &str, host: &str) -> bool {
 
 /// Returns the host without its port and without trailing dots.
 pub fn name(host: &str) -> &str {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
+    let (name, _port) = split_port(host);
     name.trim_end_matches('.')
+}
+
+/// Returns the port that a host names, if any.
+pub fn port(host: &str) -> Option<u16> {
+    let (_name, port) = split_port(host);
+    port.strip_prefix(':')?.parse().ok()
 }
 
 /// Extracts the service name from a host such as `web` or `web.service.consul`. Returns `None` if
@@ -115,6 +125,21 @@ mod tests {
             "a b", "a/b", "a?", "a#", "u@web", "web:port", "a:1:2", "::1", "[a]", "a\"", "ü",
         ] {
             assert!(!is_valid(host.as_bytes()), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_host_splits_into_its_name_and_its_port() {
+        for (host, expected_name, expected_port) in [
+            ("web.:8080", "web", Some(8080)),
+            ("web1", "web1", None),
+            ("web:", "web", None),
+            ("web:70000", "web", None),
+            ("[::1]", "[::1]", None),
+            ("[::1]:80", "[::1]", Some(80)),
+            ("ü:80", "ü", Some(80)),
+        ] {
+            assert_eq!((name(host), port(host)), (expected_name, expected_port));
         }
     }
 
