@@ -214,8 +214,8 @@ struct Statistics {
     since_ms: AtomicU64,
     /// The number of requests or connections in progress.
     open: AtomicU32,
-    /// How many of the open requests have become tunnels, such as WebSockets.
-    tunnels: AtomicU32,
+    /// How many of the open requests are long-lived, such as WebSockets.
+    long_lived: AtomicU32,
     requests: AtomicU64,
     errors: AtomicU64,
     /// The failures since the last success.
@@ -306,7 +306,10 @@ impl Target {
     pub fn begin(&self) -> OpenRequest {
         self.statistics.open.fetch_add(1, Relaxed);
         self.statistics.requests.fetch_add(1, Relaxed);
-        OpenRequest(self.statistics.clone())
+        OpenRequest {
+            statistics: self.statistics.clone(),
+            is_long_lived: false,
+        }
     }
 
     /// Records the outcome of a request. If this outcome ejects the instance, returns how long the
@@ -362,8 +365,8 @@ impl Target {
     /// Returns true if the instance has `open_max` requests in progress. Tunnels do not count,
     /// because they may stay open and idle for days.
     pub(crate) fn is_full(&self, open_max: u32) -> bool {
-        let tunnels = self.statistics.tunnels.load(Relaxed);
-        self.open().saturating_sub(tunnels) >= open_max
+        let long_lived = self.statistics.long_lived.load(Relaxed);
+        self.open().saturating_sub(long_lived) >= open_max
     }
 
     /// Remembers how long the instance took to answer.
@@ -475,30 +478,28 @@ impl Target {
 
 /// Counts a request as in progress at an instance, until this guard is dropped.
 #[derive(Debug)]
-pub struct OpenRequest(Arc<Statistics>);
+pub struct OpenRequest {
+    statistics: Arc<Statistics>,
+    is_long_lived: bool,
+}
 
 impl OpenRequest {
-    /// Marks the request as a tunnel. It still counts as load, but not against `max_requests`.
-    pub fn into_tunnel(self) -> OpenTunnel {
-        self.0.tunnels.fetch_add(1, Relaxed);
-        OpenTunnel(self)
+    /// Marks a request that may stay open and idle for hours, such as a WebSocket. It still counts
+    /// as load, but not against `max_requests`.
+    pub fn mark_as_long_lived(&mut self) {
+        if !self.is_long_lived {
+            self.is_long_lived = true;
+            self.statistics.long_lived.fetch_add(1, Relaxed);
+        }
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Relaxed);
-    }
-}
-
-/// Counts a request that has switched to another protocol, until this guard is dropped.
-#[derive(Debug)]
-pub struct OpenTunnel(OpenRequest);
-
-impl Drop for OpenTunnel {
-    fn drop(&mut self) {
-        let OpenRequest(statistics) = &self.0;
-        statistics.tunnels.fetch_sub(1, Relaxed);
+        if self.is_long_lived {
+            self.statistics.long_lived.fetch_sub(1, Relaxed);
+        }
+        self.statistics.open.fetch_sub(1, Relaxed);
     }
 }
 
@@ -573,7 +574,8 @@ mod tests {
     #[test]
     fn a_tunnel_counts_as_load_but_not_against_the_limit() {
         let target = Target::new(Instance::default(), Duration::ZERO);
-        let tunnel = target.begin().into_tunnel();
+        let mut tunnel = target.begin();
+        tunnel.mark_as_long_lived();
         assert_eq!((target.open(), target.is_full(1)), (1, false));
         let _request = target.begin();
         assert_eq!((target.open(), target.is_full(1)), (2, true));

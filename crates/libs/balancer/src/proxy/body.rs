@@ -95,6 +95,14 @@ impl ResponseBody {
         }
     }
 
+    /// Stops counting the request against its instance's `max_requests`.
+    pub fn mark_as_long_lived(&mut self) {
+        if let ResponseBody::Instance { lease, .. } = self {
+            lease.open.mark_as_long_lived();
+        }
+    }
+
+    /// Passes the rest of this body through `encoder`.
     #[cold]
     pub fn encode(&mut self, encoder: Box<dyn BodyEncoder>) {
         let inner = std::mem::take(self);

@@ -17,13 +17,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderMap};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tokio_util::either::Either;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
@@ -164,7 +163,7 @@ impl Worker {
         let is_connect = parts.method == hyper::Method::CONNECT;
         let version = parts.version;
         let is_http2 = version == Version::HTTP_2;
-        // `forward` fills in these two variables. `exchange` receives an observer, which follows
+        // `forward` fills in these two variables. `hooks` receives an observer, which follows
         // the request's progress. It cannot be a return value, because it is needed while `forward`
         // is still running, and also if `forward` fails.
         let hooks = Hooks::default();
@@ -342,15 +341,15 @@ impl Worker {
             };
             match delivery.run(&mut request, &mut attempts).await {
                 Ok(delivered) => break delivered,
-                Err(refusal) if attempts.may_fall_back => {
+                Err(failed) if failed.may_fall_back => {
                     let next = requests::fall_back(route, &mut request, context);
-                    (pools, route) = next.ok_or(refusal)?;
+                    (pools, route) = next.ok_or(failed.refusal)?;
                     // The new backend may use HTTP/1 although the first one used HTTP/2.
                     if lacks_length(request.version(), &body) && !body.has_begun() {
                         Box::pin(add_length(request.headers_mut(), &body)).await?;
                     }
                 }
-                Err(refusal) => return Err(refusal),
+                Err(failed) => return Err(failed.refusal),
             }
         };
         body.stop_buffering();
@@ -360,7 +359,11 @@ impl Worker {
         }
         // The deadline also covers the response's body. A tunnel, above, runs without one.
         *deadline = request_deadline;
-        stream_to_client(response, lease).map(ResponseSource::Instance)
+        let mut response = stream_to_client(response, lease)?;
+        if !route.is_mesh && is_event_stream(&response) {
+            response.body_mut().mark_as_long_lived();
+        }
+        Ok(ResponseSource::Instance(response))
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
@@ -389,12 +392,11 @@ impl Worker {
                 Failure::Broken,
             ));
         };
+        let mut open_tunnel = lease.open;
         // In the mesh, a tunnel keeps counting against the instance's limit, as it does in Envoy.
-        let open_tunnel = if is_mesh {
-            Either::Left(lease.open)
-        } else {
-            Either::Right(lease.open.into_tunnel())
-        };
+        if !is_mesh {
+            open_tunnel.mark_as_long_lived();
+        }
         let tunnel = async move {
             let revoked = client.revoked();
             let probe = client.probe.clone();
@@ -425,6 +427,19 @@ fn show_to_observer(response: &mut Response<ResponseBody>, exchange: &dyn Exchan
             response.body_mut().encode(encoder);
         }
     }
+}
+
+/// True if a response carries server-sent events. Source: the HTML standard, section 9.2.
+fn is_event_stream(response: &Response<ResponseBody>) -> bool {
+    const MEDIA_TYPE: &[u8] = b"text/event-stream";
+
+    // Most responses have a length, and need no look at their headers.
+    if response.body().size_hint().exact().is_some() {
+        return false;
+    }
+    let content_type = response.headers().get(CONTENT_TYPE);
+    let start = content_type.and_then(|value| value.as_bytes().get(..MEDIA_TYPE.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(MEDIA_TYPE))
 }
 
 /// True if a body of unknown length is about to be sent over HTTP/1.

@@ -38,6 +38,30 @@ async fn read_chunk(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn event_streams_do_not_use_up_the_requests_of_an_instance() {
+    let front = Front::start(json!({ "service": "web", "max_requests": 1 }));
+    let mut web = Echo::start("web-1").await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
+    web.stop().await;
+    let instance = TcpListener::bind(web.address).await.unwrap();
+
+    let mut open = Vec::new();
+    for content_type in ["text/event-stream", "Text/Event-Stream; a=b", "video/mp4"] {
+        let mut client = front.begin("GET", "a/", "").await;
+        let mut server = accept_request(&instance).await;
+        let head = format!(
+            "HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\n\
+             transfer-encoding: chunked\r\n\r\n"
+        );
+        server.write_all(head.as_bytes()).await.unwrap();
+        assert_eq!(Reply::read(&mut client).await.status, 200);
+        open.push((client, server));
+    }
+    // Only the video counts.
+    assert_eq!(front.get("a/", "").await.status, 503);
+}
+
+#[tokio::test]
 async fn a_compressed_stream_is_not_held_back() {
     let (front, instance) = with_own_instance(json!({ "compress": true })).await;
     let mut client = front.begin("GET", "a/", "accept-encoding: br, gzip").await;

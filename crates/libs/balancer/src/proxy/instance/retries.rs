@@ -64,13 +64,18 @@ pub struct Attempts {
     failed_address: String,
     safe_retries: u32,
     retries_by_policy: u32,
+}
+
+/// A request that one backend has not answered.
+pub struct Undelivered {
+    /// What the client gets, unless another backend answers.
+    pub refusal: Refusal,
     /// True if the backend has no instance left, and another backend may safely get the request.
     pub may_fall_back: bool,
 }
 
 impl Delivery<'_> {
-    /// Sends the request, with retries, and returns the response of the last attempt. After a
-    /// failure, `attempts` says whether the caller may try another backend of the route.
+    /// Sends the request, with retries, and returns the response of the last attempt.
     ///
     /// # Errors
     /// Fails if no instance is available, or the last attempt produces no response.
@@ -78,7 +83,7 @@ impl Delivery<'_> {
         &self,
         request: &mut Request<RequestBody>,
         attempts: &mut Attempts,
-    ) -> Result<(Response<InstanceBody>, Lease), Refusal> {
+    ) -> Result<(Response<InstanceBody>, Lease), Undelivered> {
         let service = &self.route.service;
         // Another backend may have the same instances, for example at another port.
         attempts.tried.clear();
@@ -111,9 +116,10 @@ impl Delivery<'_> {
                 if let Some(result) = last_result {
                     break *result;
                 }
-                attempts.may_fall_back = true;
-                let refusal = Refusal::no_instance(self.settings, &service.name, &selection);
-                return Err(refusal);
+                return Err(Undelivered {
+                    refusal: Refusal::no_instance(self.settings, &service.name, &selection),
+                    may_fall_back: true,
+                });
             };
 
             if is_retry {
@@ -154,11 +160,14 @@ impl Delivery<'_> {
             last_result = Some(Box::new(result));
         };
         result.map_err(|error| {
-            attempts.may_fall_back = !has_untried_instances
+            let may_fall_back = !has_untried_instances
                 && error.cause.is_safe_to_repeat(request)
                 && attempts.safe_retries <= self.settings.retries
                 && request.body().can_restart();
-            self.error_for_client(error, &attempts.failed_address)
+            Undelivered {
+                refusal: self.error_for_client(error, &attempts.failed_address),
+                may_fall_back,
+            }
         })
     }
 

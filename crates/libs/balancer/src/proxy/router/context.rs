@@ -86,7 +86,8 @@ impl RequestContext<'_> {
             progress: self.progress,
         };
         let mut request = Request::from_parts(head, RequestBody::default());
-        let (answer, lease) = delivery.run(&mut request, &mut Attempts::default()).await?;
+        let delivered = delivery.run(&mut request, &mut Attempts::default()).await;
+        let (answer, lease) = delivered.map_err(|failed| failed.refusal)?;
         let bad_gateway = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Err(bad_gateway(

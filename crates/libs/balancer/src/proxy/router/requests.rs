@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::http::request::Parts;
+use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Uri, Version};
 
 use super::context::RequestContext;
@@ -102,14 +103,12 @@ pub(in crate::proxy) async fn prepare(
         ProxyMode::Reverse => is_grpc_call(head),
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
     };
-    let wants_http2 = is_grpc || next_hop.is_http2;
-    let switches_protocols = upgrade.is_some();
-    let uses_http2 = wants_http2 && !switches_protocols;
+    let uses_http2 = next_hop.uses_http2(is_grpc, upgrade.as_ref());
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
     // An `Exchange` is an observer that follows the request's progress. A request has at most one,
     // so `watch` does nothing if the handler has already registered one. The route must therefore
-    // take its observer from `context.exchange`, and not from `forward`.
+    // take its observer from `context.hooks`, and not from `forward`.
     if let Some(exchange) = forward.exchange {
         context.dispatch().watch(exchange);
     }
@@ -139,8 +138,7 @@ pub(in crate::proxy) fn fall_back(
     if !next_hop.service.retries.spend() {
         return None;
     }
-    let wants_http2 = is_grpc_call(&head) || next_hop.is_http2;
-    let uses_http2 = wants_http2 && failed.upgrade.is_none();
+    let uses_http2 = next_hop.uses_http2(is_grpc_call(&head), failed.upgrade.as_ref());
     let (pools, route) = next_hop.prepare(&mut head, mode, uses_http2).ok()?;
     if let Some(tally) = forward.tally {
         context.progress.count_in(tally);
@@ -233,6 +231,11 @@ impl NextHop {
             host: InstanceHost::of(backend),
             is_http2: backend.is_http2,
         })
+    }
+
+    /// True if a request goes to its instance over HTTP/2. A switch of protocols needs HTTP/1.1.
+    fn uses_http2(&self, is_grpc: bool, upgrade: Option<&OnUpgrade>) -> bool {
+        (is_grpc || self.is_http2) && upgrade.is_none()
     }
 
     /// Rewrites the head of a request for its instance, and returns the connection pools and the
