@@ -11,10 +11,10 @@ use std::rc::Rc;
 use hyper::header::{HeaderValue, SET_COOKIE};
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
-use tribune_balancer::proxy::Failure;
 use tribune_balancer::proxy::router::{
     BodyEncoder, Exchange, Substitute, SubstituteError, Substitutes,
 };
+use tribune_balancer::proxy::{Failure, Refusal};
 use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
@@ -197,12 +197,14 @@ impl OpenExchange {
 }
 
 /// Removes the headers that the steps after the error pages would have set or removed, so that a
-/// client cannot forge them. Returns `None` if a step has not been prepared. The headers are then
-/// unsafe to send.
-fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Option<()> {
+/// client cannot forge them.
+///
+/// # Errors
+/// Fails if a step has not been prepared. The headers are then unsafe to send.
+fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Result<(), Refusal> {
     let mut is_after_pages = false;
     for step in chain.steps() {
-        let step = step.ok()?.planned;
+        let step = step?.planned;
         if is_after_pages {
             remove_if(headers, |name| {
                 name != "host" && controls_header(step, name)
@@ -210,7 +212,7 @@ fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Option<(
         }
         is_after_pages |= matches!(step, PlannedStep::ErrorPages(_));
     }
-    Some(())
+    Ok(())
 }
 
 /// Adds cookies to a response, in place of any that have the same names.
@@ -245,7 +247,7 @@ impl Substitutes for OpenExchange {
                 }
                 _ => None,
             })?;
-        remove_controlled_headers(&mut substitute.head.headers, self.chain.get()?)?;
+        remove_controlled_headers(&mut substitute.head.headers, self.chain.get()?).ok()?;
         notes.substituting_step = index;
         Some(Box::new(substitute))
     }

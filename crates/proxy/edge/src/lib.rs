@@ -31,6 +31,7 @@ mod tls;
 mod traffic;
 mod trailers;
 mod transports;
+mod warning_pace;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -14,8 +14,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustls::server::ClientHello;
@@ -25,7 +23,6 @@ use tokio::time::timeout;
 use tribune_balancer::proxy::router::{
     Addresses, Admission, Admitted, Arrival, ConnectionHandler, now,
 };
-use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
 
@@ -38,6 +35,7 @@ use crate::shared::Routing;
 use crate::tls::{
     ACME_PROTOCOL, Handshake, challenge_config, lifetime_until_expiry, needs_certificate,
 };
+use crate::warning_pace::WarningPace;
 
 /// If a listener has routes both with and without TLS, the client's first byte shows which kind it
 /// needs. This is how long to wait for that byte before choosing the route without TLS. MySQL and
@@ -54,8 +52,7 @@ const PROTOCOL_VERSION: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,
-    /// When a warning about a refused connection was last logged, in seconds since 1970.
-    warned_at_s: AtomicI64,
+    warnings: WarningPace,
 }
 
 /// A client connection that has been accepted, but is not ready to be proxied yet. Its PROXY
@@ -108,7 +105,7 @@ impl PortAdmission {
     pub fn new(port: Port) -> PortAdmission {
         PortAdmission {
             port: Arc::new(port),
-            warned_at_s: AtomicI64::new(0),
+            warnings: WarningPace::new(WARNING_INTERVAL_S),
         }
     }
 
@@ -126,10 +123,8 @@ impl PortAdmission {
             _ => None,
         };
         if let Some(warning) = refused_and_advice
-            && let now_s = now_s()
-            && now_s.abs_diff(self.warned_at_s.load(Relaxed)) >= WARNING_INTERVAL_S
+            && self.warnings.claim()
         {
-            self.warned_at_s.store(now_s, Relaxed);
             return tracing::warn!(%peer, why = %rejection, "a load balancer refused {warning}");
         }
         tracing::debug!(%peer, why = %rejection, "a load balancer closed a new connection");

@@ -404,10 +404,11 @@ impl Backends {
                 continue;
             };
             let mut earlier = backend.selection();
-            let is_new = !earlier.is_known && !predecessors.is_empty();
-            let predecessor = is_new
-                .then(|| predecessors.get(&slot.key.without_protection()))
-                .flatten();
+            let predecessor = if earlier.is_known || predecessors.is_empty() {
+                None
+            } else {
+                predecessors.get(&slot.key.without_protection())
+            };
             if let Some(predecessor) = predecessor {
                 earlier = Arc::new(earlier.take_over(predecessor, now()));
             }
@@ -421,7 +422,7 @@ impl Backends {
                     Some(TaggedInstances {
                         instances,
                         among,
-                        inherited_under: predecessor.map(|_| table),
+                        table_of_takeover: predecessor.map(|_| table),
                     })
                 }
                 _ => None,

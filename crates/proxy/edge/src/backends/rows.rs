@@ -53,9 +53,19 @@ pub(super) struct TaggedInstances<'a> {
     /// The catalog result from which `instances` were picked. It also says which nodes have left
     /// the cluster, and whether the load balancer may read the service at all.
     pub among: &'a Rows,
-    /// Set if the backend starts with the instances of another one. A vanished instance may then
-    /// stay only if its last known tags declare the new backend in this table.
-    pub inherited_under: Option<&'a Table>,
+    /// Set if the backend is new, and has taken over the instances of a removed backend. This is
+    /// the table that says which backends the tags of those instances declare now.
+    pub table_of_takeover: Option<&'a Table>,
+}
+
+/// Decides which instances a backend may keep as *away*, although they are missing from its rows.
+struct AwayRule<'a> {
+    /// The instances that the catalog still lists. One that is missing from the backend's rows is
+    /// not away, but has changed its tags.
+    listed: HashSet<RowId<'a>>,
+    /// If the backend has taken over another one's instances, the vanished ones whose last tags
+    /// declare it. The others may need protections that the backend's routes do not apply.
+    eligible: Option<HashSet<RowId<'a>>>,
 }
 
 /// A service instance whose route tags cannot be used, with the reasons. The instance is excluded
@@ -106,6 +116,36 @@ impl SharedRow {
     }
 }
 
+impl<'a> AwayRule<'a> {
+    /// `addresses` are the rows that the backend `key` connects to.
+    fn new(
+        addresses: &'a Rows,
+        key: &BackendKey,
+        tagged: Option<&TaggedInstances<'a>>,
+    ) -> AwayRule<'a> {
+        let Some(tagged) = tagged else {
+            return AwayRule {
+                listed: HashSet::new(),
+                eligible: None,
+            };
+        };
+        let instances: Vec<_> = tagged.among.rows.iter().map(SharedRow::row).collect();
+        let listed = addresses.members_of(key, Some(&instances));
+        AwayRule {
+            listed: listed.into_iter().map(id_of).collect(),
+            eligible: tagged
+                .table_of_takeover
+                .map(|table| addresses.vanished_instances_of(key, table)),
+        }
+    }
+
+    fn allows(&self, instance: &Instance) -> bool {
+        let id = (instance.node.as_str(), instance.service_id());
+        let is_eligible = self.eligible.as_ref().is_none_or(|ids| ids.contains(&id));
+        is_eligible && !self.listed.contains(&id)
+    }
+}
+
 impl Rows {
     pub fn new(mut rows: Vec<SharedRow>, left: &BTreeSet<String>) -> Rows {
         rows.shrink_to_fit();
@@ -126,7 +166,7 @@ impl Rows {
         }
     }
 
-    /// Keeps the `earlier` rows in mind, if there are no others.
+    /// Keeps the `earlier` rows as `last_known`, if all instances have vanished.
     pub fn remember(&mut self, earlier: Rows) {
         if self.is_empty() {
             self.last_known = if earlier.is_empty() {
@@ -215,16 +255,10 @@ impl Rows {
         // node as departed if either list says so. Likewise, report a missing ACL permission if
         // either list could not be read.
         let rows_with_tags = tagged.as_ref().map(|tagged| tagged.among);
-        let inherited_under = tagged.as_ref().and_then(|tagged| tagged.inherited_under);
-        let listed = LazyCell::new(|| self.ids_of_listed(key, rows_with_tags));
-        let heirs =
-            LazyCell::new(|| inherited_under.map(|table| self.ids_of_last_known(key, table)));
-        // An instance that the catalog lists outside this backend is not away. It has left it.
-        let may_be_missing = |instance: &Instance| {
-            let id = (instance.node.as_str(), instance.service_id());
-            !listed.contains(&id) && heirs.as_ref().is_none_or(|heirs| heirs.contains(&id))
-        };
-        let rows = self.members_of(key, tagged.map(|tagged| tagged.instances));
+        // The rule is needed only if the backend has no usable instance, so it is built on demand.
+        let away_rule = LazyCell::new(|| AwayRule::new(self, key, tagged.as_ref()));
+        let may_be_missing = |instance: &Instance| away_rule.allows(instance);
+        let rows = self.members_of(key, tagged.as_ref().map(|tagged| tagged.instances));
         let departed_nodes = self
             .left
             .iter()
@@ -247,21 +281,8 @@ impl Rows {
         selection
     }
 
-    /// Returns the ids that the backend `key` would have if all instances `among` declared it.
-    fn ids_of_listed<'a>(
-        &'a self,
-        key: &BackendKey,
-        among: Option<&'a Rows>,
-    ) -> HashSet<RowId<'a>> {
-        let Some(among) = among else {
-            return HashSet::new();
-        };
-        let instances: Vec<_> = among.rows.iter().map(SharedRow::row).collect();
-        let members = self.members_of(key, Some(&instances));
-        members.into_iter().map(id_of).collect()
-    }
-
-    fn ids_of_last_known(&self, key: &BackendKey, table: &Table) -> HashSet<RowId<'_>> {
+    /// Returns the vanished instances whose last known tags declare the backend `key`.
+    fn vanished_instances_of(&self, key: &BackendKey, table: &Table) -> HashSet<RowId<'_>> {
         let declares = |shared: &&SharedRow| {
             table
                 .declared_backends(&key.service, shared.tags())
@@ -415,7 +436,7 @@ mod tests {
         let tagged = TaggedInstances {
             instances: &instances,
             among: &Rows::default(),
-            inherited_under: None,
+            table_of_takeover: None,
         };
         let key = BackendKey {
             is_mesh: true,

@@ -23,9 +23,10 @@ use tribune_balancer::proxy::router::{Dispatch, HeaderChange};
 use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
+use super::WARNING_INTERVAL_S;
 use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, remove_if, set};
-use super::warning_pace::WarningPace;
 use crate::backends::{Backends, Slot};
+use crate::warning_pace::WarningPace;
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
@@ -117,7 +118,7 @@ impl ForwardAuth {
             settings: auth.clone(),
             server,
             endpoint,
-            warnings: WarningPace::default(),
+            warnings: WarningPace::new(WARNING_INTERVAL_S),
         })
     }
 

@@ -11,7 +11,6 @@ pub(crate) mod headers;
 pub(crate) mod in_flight;
 pub(crate) mod owner;
 pub(crate) mod rate_limit;
-mod warning_pace;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
@@ -176,6 +175,9 @@ fn limit_key(per: &LimitKey, limit_id: u64, client: IpAddr, headers: &HeaderMap)
             .map_or_else(by_client, |value| HASHER.hash_one((limit_id, value))),
     }
 }
+
+/// How often a step may warn that a server which it calls is failing.
+const WARNING_INTERVAL_S: u64 = 10;
 
 #[cfg(test)]
 mod tests {
