@@ -113,10 +113,6 @@ fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
     if loser.circumstances.lacks_listener {
         return "it is for an unknown listener, and another route names this one".to_owned();
     }
-    if loser.must_wait_for(winner) {
-        return "it has the same priority, and a service that shares it puts the other route first"
-            .to_owned();
-    }
     if loser.route.is_closed() && loser.circumstances.tls_preference.is_none() {
         return "it is closed, and another service replaces its service".to_owned();
     }

@@ -189,6 +189,14 @@ impl Route {
         )
     }
 
+    /// True if two routes compete for exactly the same requests.
+    pub(crate) fn has_same_rule_and_priority(&self, other: &Route) -> bool {
+        self.priority == other.priority
+            && self.transport == other.transport
+            && self.listeners == other.listeners
+            && self.condition == other.condition
+    }
+
     /// True if two routes treat a request alike.
     pub fn does_the_same(&self, other: &Route) -> bool {
         self.steps == other.steps

@@ -76,26 +76,19 @@ impl Entry {
         self.circumstances.is_down
     }
 
-    /// Orders the entries of a table as [`Route::rank`] does. A route that several services declare
-    /// takes the place of the first of them, so that it never falls behind their later routes.
+    /// Orders the entries of a table. See [`Route::rank`].
     pub fn rank(&self) -> impl Ord {
-        let tls_preference = self.circumstances.tls_preference.as_ref();
-        (
-            self.route.precedence(),
-            self.declarers().min(),
-            self.route.subject(),
-            self.route.rank(),
-            tls_preference.map(TlsPreference::id),
-        )
+        let Circumstances {
+            tls_preference,
+            tie_id,
+            ..
+        } = &self.circumstances;
+        let tls_preference_id = tls_preference.as_ref().map(TlsPreference::id);
+        (self.route.rank(), tls_preference_id, *tie_id)
     }
 
     pub(super) fn can_serve(&self) -> bool {
         !self.is_down() && !self.route.is_closed()
-    }
-
-    /// True if several services declare the route.
-    pub(super) fn is_shared(&self) -> bool {
-        !self.circumstances.other_services.is_empty()
     }
 
     /// Returns the services whose tags declare the route.
@@ -107,14 +100,6 @@ impl Entry {
     pub(super) fn leads_to(&self, service: &str) -> bool {
         let mut backends = self.route.action.backends();
         self.route.origin.service() == Some(service) || backends.any(|key| key.service == service)
-    }
-
-    /// True if this route leads to a service whose own tags put `other` first, by its name. Sharing
-    /// a route with a service that sorts earlier must not lead around `other`'s protections.
-    pub(crate) fn must_wait_for(&self, other: &Entry) -> bool {
-        other.route.precedence() == self.route.precedence()
-            && other.route.subject() < self.route.subject()
-            && other.declarers().any(|service| self.leads_to(service))
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {

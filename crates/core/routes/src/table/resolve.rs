@@ -371,6 +371,7 @@ impl<'a> Resolver<'a> {
             }
         }
 
+        conflicts::mark_ties(&mut routes);
         let keeps_copy = conflicts::prefer_tls_routers(&mut routes, self.settings, &mut warnings);
         if keeps_copy {
             for Candidate { route, .. } in &routes {

@@ -1,10 +1,9 @@
 //! Chooses among the routes that match a request. Usually the route with the best rank gets it.
 //!
-//! Three kinds of routes do not compete, although they match:
+//! Two kinds of routes do not compete, although they match:
 //!
-//! 1. a route that is meant for another balancer's listener
-//! 2. a shared route that would win a tie against an earlier route of one of its own services
-//! 3. over HTTPS, a router without `tls` whose version prefers its router with `tls`
+//! - a route that is meant for another balancer's listener
+//! - over HTTPS, a router without `tls` whose version prefers its router with `tls`
 //!
 //! If the best of the remaining routes cannot serve, `takeover` decides whether another one may.
 
@@ -26,16 +25,10 @@ pub(in crate::table) fn find<'a>(
 ) -> Option<&'a Arc<Entry>> {
     let first = index.find(request.host, request.path, &matches)?;
     let may_prefer_tls = request.is_tls && first.circumstances.tls_preference.is_some();
-    if !first.can_serve() || may_prefer_tls {
-        return find_among_all(index, request, &matches);
+    if first.can_serve() && !may_prefer_tls {
+        return Some(first);
     }
-    if first.is_shared() {
-        let is_earlier = |other: &Entry| first.must_wait_for(other) && matches(other);
-        if index.find(request.host, request.path, is_earlier).is_some() {
-            return find_among_all(index, request, &matches);
-        }
-    }
-    Some(first)
+    find_among_all(index, request, &matches)
 }
 
 #[cold]
@@ -45,7 +38,7 @@ fn find_among_all<'a>(
     matches: &dyn Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
     let matching = without_other_listeners(&index.find_all(request.host, request.path, matches));
-    let competing = without_plain_http_routers(&without_waiting_routes(&matching), request);
+    let competing = without_plain_http_routers(&matching, request);
     takeover::choose(&competing, &matching, request.host)
 }
 
@@ -64,15 +57,6 @@ fn without_other_listeners<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry
     };
     let all = matching.iter().copied();
     all.filter(|entry| !is_for_other_balancer(entry)).collect()
-}
-
-/// Removes the shared routes that must wait for another matching route.
-fn without_waiting_routes<'a>(matching: &[&'a Arc<Entry>]) -> Vec<&'a Arc<Entry>> {
-    let is_waiting = |entry: &Entry| {
-        entry.is_shared() && matching.iter().any(|other| entry.must_wait_for(other))
-    };
-    let all = matching.iter().copied();
-    all.filter(|entry| !is_waiting(entry)).collect()
 }
 
 /// Removes the routers without `tls` whose version prefers its router with `tls`. The unprotected

@@ -13,6 +13,7 @@ mod lookup;
 mod protections;
 mod services;
 mod takeover;
+mod ties;
 mod tls_preference;
 mod versions;
 
@@ -21,6 +22,7 @@ use tribune_ordering::Order as _;
 pub(super) use self::lookup::find;
 pub(super) use self::protections::{ProtectionProfile, fingerprint};
 pub(super) use self::services::merge_services;
+pub(super) use self::ties::mark_ties;
 pub(super) use self::tls_preference::{TlsPreference, prefer_tls_routers};
 pub(super) use self::versions::{VersionRoutes, merge_versions};
 use crate::model::{Action, BackendKey, Condition, Priority, Route, Split, Step, Transport};
@@ -34,6 +36,8 @@ pub(super) struct MatchKey {
     condition: Condition,
     /// Versions that choose differently over HTTPS cannot share a route.
     tls_preference_id: Option<u64>,
+    /// Versions that break a tie differently cannot share a route either.
+    tie_id: Option<u64>,
 }
 
 /// A route that competes for requests.
@@ -57,6 +61,9 @@ pub(crate) struct Circumstances {
     pub other_services: Vec<String>,
     /// Set for a router without `tls`, if its version may prefer a router with `tls` over HTTPS.
     pub tls_preference: Option<TlsPreference>,
+    /// Set if the route ties with a differently protected one of its version. Versions that break
+    /// the tie in the same way have the same id.
+    pub tie_id: Option<u64>,
 }
 
 impl Candidate {
@@ -74,6 +81,7 @@ impl Candidate {
             transport: self.route.transport,
             listeners: self.route.listeners.clone(),
             condition: self.route.condition.clone(),
+            tie_id: self.circumstances.tie_id,
             tls_preference_id: self
                 .circumstances
                 .tls_preference

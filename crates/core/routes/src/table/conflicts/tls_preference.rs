@@ -126,12 +126,8 @@ impl TlsPreference {
         if !request.is_tls {
             return true;
         }
-        self.preferred_route(request).is_none_or(|chosen| {
-            chosen.priority == route.priority
-                && chosen.transport == route.transport
-                && chosen.listeners == route.listeners
-                && chosen.condition == route.condition
-        })
+        self.preferred_route(request)
+            .is_none_or(|chosen| chosen.has_same_rule_and_priority(route))
     }
 
     /// Returns the route for an HTTPS request, or `None` if the order of rank decides.
@@ -150,8 +146,13 @@ impl TlsPreference {
         }
         let routes = matching.iter().map(|own| &own.route);
         let secure = routes.clone().find(|route| is_tls_router(route))?;
+        // Routers with the same rule and priority are merged, and so are their protections.
+        let merged = routes
+            .clone()
+            .filter(|route| route.has_same_rule_and_priority(secure));
         for route in routes {
-            if is_tls_router(route) || restricts_more(route, secure) {
+            let is_stricter = merged.clone().all(|secure| restricts_more(route, secure));
+            if is_tls_router(route) || is_stricter {
                 return Some(route);
             }
             // A path that the version leaves open is exempt from the restrictions below it.

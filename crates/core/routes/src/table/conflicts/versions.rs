@@ -137,7 +137,10 @@ fn merge_key(
             if member.definition_fingerprint != leader.definition_fingerprint {
                 warnings.insert(member.route.warning(Problem::Disagreement, Effect::Served));
             }
-            members.push(member);
+            // A router whose second login was left out must not bring its instances along.
+            if Protections::of(&member.route).are_applied_by(&merged.route) {
+                members.push(member);
+            }
         }
     }
     merged.share_with(&members);

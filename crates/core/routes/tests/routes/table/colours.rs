@@ -405,12 +405,19 @@ fn a_router_for_this_listener_opens_no_path_that_another_service_keeps_on_an_unk
 }
 
 #[test]
-fn sharing_a_router_does_not_move_it_ahead_of_one_with_the_same_priority() {
+fn a_shared_router_does_not_lead_around_a_login_with_the_same_priority() {
     let root = [ROOT, "root.priority=5"];
     let admin = [ADMIN, "admin.priority=5", "admin.middlewares=login"];
     let mut table = table(json!({}));
     set(&mut table, "green", true, &[&root[..], &admin].concat());
     set(&mut table, "blue", true, &root);
+    let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+    assert!(route.action.backends().all(|key| key.service == "blue"));
+
+    // Colours with the same two routers share them, in the same order.
+    set(&mut table, "blue", true, &[&root[..], &admin].concat());
+    let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+    assert_eq!(route.action.backends().count(), 2);
     assert!(https_needs_login(&table, "/admin"));
 }
 
@@ -419,26 +426,23 @@ fn among_equal_priorities_the_name_of_the_service_decides_before_the_name_of_the
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[ROOT, "root.priority=5"]);
     set(&mut table, "green", true, &[ADMIN, "admin.priority=5"]);
-    let served_by = |table: &Table| {
-        let route = &table.lookup(&https("/admin")).unwrap().entry.route;
-        route.origin.service().unwrap().to_owned()
-    };
-    assert_eq!(served_by(&table), "blue");
-
-    // The shared router does not lead to green, so green's order does not matter.
-    set(&mut table, "red", true, &[ROOT, "root.priority=5"]);
-    assert_eq!(served_by(&table), "blue");
+    let route = &table.lookup(&https("/admin")).unwrap().entry.route;
+    assert_eq!(route.origin.service(), Some("blue"));
 }
 
 #[test]
-fn a_disabled_router_keeps_its_place_when_another_service_serves_its_rule() {
-    let admin = [ADMIN, "admin.priority=5"];
-    let blue = [ROOT, "root.priority=5", "admin.middlewares=unknown"];
+fn routers_with_the_same_priority_are_shared_if_their_paths_do_not_overlap() {
+    let docs = "docs.rule=Host(`a`) && PathPrefix(`/guide`)";
     let mut table = table(json!({}));
-    set(&mut table, "blue", true, &[&admin[..], &blue].concat());
-    set(&mut table, "green", true, &admin);
-    let route = &table.lookup(&https("/admin")).unwrap().entry.route;
-    assert_eq!(route.origin.service(), Some("green"));
+    set(&mut table, "blue", true, &[docs]);
+    set(
+        &mut table,
+        "green",
+        true,
+        &[docs, ADMIN, "admin.middlewares=login"],
+    );
+    let route = &table.lookup(&https("/guide")).unwrap().entry.route;
+    assert_eq!(route.action.backends().count(), 2);
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn offer_of(all: &[Instance], service: &'static str, priority: usize) -> Option<
     }
 
     let leader = members.first().copied().or(declaring().next())?;
-    let instances = with_older_versions(all, &newest_first, &members, priority);
+    let instances = with_older_versions(all, &newest_first, &members, priority, &protections);
     Some(Offer {
         services: vec![service],
         router: declared(leader).next()?.clone(),
@@ -193,6 +193,7 @@ fn with_older_versions(
     newest_first: &[usize],
     members: &[usize],
     priority: usize,
+    applied: &[&str],
 ) -> BTreeSet<usize> {
     let named = |id: usize, name| all[id].routers.iter().find(|router| router.name == name);
     let mut reached = members.to_vec();
@@ -206,7 +207,8 @@ fn with_older_versions(
                 .iter()
                 .copied()
                 .filter(|id| named(*id, router.name).is_some());
-            if versions.next() != Some(member) {
+            let is_applied = router.protections.iter().all(|name| applied.contains(name));
+            if versions.next() != Some(member) || !is_applied {
                 continue;
             }
             let is_covered =

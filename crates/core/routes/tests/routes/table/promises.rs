@@ -63,6 +63,13 @@ fn instance(may_have_tls: bool) -> impl Strategy<Value = Instance> {
     })
 }
 
+/// Makes routers with different prefixes tie, so that their names decide.
+fn give_equal_priorities(all: &mut [Instance]) {
+    for router in all.iter_mut().flat_map(|instance| &mut instance.routers) {
+        router.priority = 10;
+    }
+}
+
 fn tags_of(instance: &Instance) -> Vec<String> {
     let mut tags = vec![
         "traefik.enable=true".to_owned(),
@@ -154,6 +161,56 @@ fn serving(outcome: &Outcome, all: &[Instance]) -> BTreeSet<usize> {
     }
 }
 
+#[test]
+fn a_router_whose_login_is_left_out_leads_to_no_older_instance() {
+    let router = |name, priority, protections| Router {
+        name,
+        prefix: "/",
+        priority,
+        protections,
+        has_tls: false,
+    };
+    let old = vec![router("q", 10, vec!["lan"])];
+    let new = vec![
+        router("p", 20, vec!["login2"]),
+        router("q", 20, vec!["lan", "login1"]),
+    ];
+    let all = [old, new].map(|routers| Instance {
+        service: "site",
+        is_healthy: true,
+        routers,
+    });
+    let found = outcome(&table_of(&all), &all, &request("a", "/"));
+    assert_eq!(serving(&found, &all), BTreeSet::from([1]));
+    assert_eq!(found, naive::route(&all, "/"));
+}
+
+#[test]
+fn a_router_without_tls_must_be_stricter_than_all_merged_routers_with_tls() {
+    let router = |name, priority, protections, has_tls| Router {
+        name,
+        prefix: "/",
+        priority,
+        protections,
+        has_tls,
+    };
+    let all = [Instance {
+        service: "site",
+        is_healthy: true,
+        routers: vec![
+            router("p", 20, vec!["lan"], false),
+            router("q", 10, vec![], true),
+            router("r", 10, vec!["login1"], true),
+        ],
+    }];
+    let secure = requests().find(|request| request.is_tls).unwrap();
+    let expected = Outcome::Forward {
+        protections: vec!["login1"],
+        instances: BTreeSet::from([0]),
+    };
+    assert_eq!(outcome(&table_of(&all), &all, &secure), expected);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 500, ..ProptestConfig::default() })]
 
@@ -170,7 +227,13 @@ proptest! {
     }
 
     #[test]
-    fn an_instance_keeps_the_protections_that_it_has_alone(all in vec(instance(true), 1..6)) {
+    fn an_instance_keeps_the_protections_that_it_has_alone(
+        mut all in vec(instance(true), 1..6),
+        has_ties: bool,
+    ) {
+        if has_ties {
+            give_equal_priorities(&mut all);
+        }
         let table = table_of(&all);
         for request in requests() {
             let Outcome::Forward { protections, instances } = outcome(&table, &all, &request) else {

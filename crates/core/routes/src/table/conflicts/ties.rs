@@ -1,0 +1,103 @@
+//! Keeps the order of a version's routes where their names decide whether a protection applies.
+//!
+//! A merged route takes the name and the service of one of its members, and with them its place
+//! among routes of the same priority. That could move an open route ahead of a login. So routes
+//! whose order matters in this way are merged only with routes that have the same order.
+
+use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
+
+use super::protections::{Protections, fingerprint};
+use super::{Candidate, MatchKey};
+use crate::model::{Condition, PathMatch};
+use crate::table::hosts::Hosts;
+
+/// What is compared between two routes with the same precedence.
+struct Outline<'a> {
+    key: MatchKey,
+    hosts: Hosts,
+    path_prefixes: Vec<&'a str>,
+    /// A fingerprint of the route's protections, and of whether it is closed.
+    protections: u64,
+}
+
+/// Sets `tie_id` on each route of a version that ties with a differently protected one.
+pub(in crate::table) fn mark_ties(routes: &mut [Candidate]) {
+    let mut ranked: Vec<&mut Candidate> = routes.iter_mut().collect();
+    ranked.order_by(|one, other| one.route.rank().cmp(&other.route.rank()));
+    let groups =
+        ranked.chunk_by_mut(|one, other| one.route.precedence() == other.route.precedence());
+    for tied in groups.filter(|tied| tied.len() > 1) {
+        mark_rivals(tied);
+    }
+}
+
+/// Takes routes with the same precedence, in the order of rank, and marks each that has a rival.
+fn mark_rivals(tied: &mut [&mut Candidate]) {
+    let outlines: Vec<Outline<'_>> = tied.iter().map(|own| Outline::of(own)).collect();
+    let rival_keys: SortedSet<MatchKey> = outlines
+        .iter()
+        .filter(|outline| outlines.iter().any(|other| outline.is_rival_of(other)))
+        .map(|outline| outline.key.clone())
+        .collect();
+    // Routes with one key must keep one key, so they are marked together.
+    let rivals: Vec<_> = tied
+        .iter_mut()
+        .filter(|candidate| rival_keys.contains(&candidate.key()))
+        .collect();
+
+    let order: Vec<_> = rivals
+        .iter()
+        .map(|rival| (rival.route.subject(), rival.key(), rival.route.is_closed()))
+        .collect();
+    let id = fingerprint(&order);
+    for rival in rivals {
+        rival.circumstances.tie_id = Some(id);
+    }
+}
+
+impl<'a> Outline<'a> {
+    fn of(candidate: &'a Candidate) -> Outline<'a> {
+        let route = &candidate.route;
+        Outline {
+            key: candidate.key(),
+            hosts: Hosts::of(route),
+            path_prefixes: path_prefixes(&route.condition),
+            protections: fingerprint(&(Protections::of(route), route.is_closed())),
+        }
+    }
+
+    /// True if some request may match both routes, and they would not protect it alike. Routes with
+    /// the same key are not rivals, because they are merged into one with the protections of both.
+    fn is_rival_of(&self, other: &Outline<'_>) -> bool {
+        self.protections != other.protections
+            && self.hosts.overlap(&other.hosts)
+            && self.shares_paths_with(other)
+            && self.key != other.key
+    }
+
+    fn shares_paths_with(&self, other: &Outline<'_>) -> bool {
+        self.path_prefixes.iter().any(|own| {
+            let is_nested = |prefix: &&str| own.starts_with(prefix) || prefix.starts_with(own);
+            other.path_prefixes.iter().any(is_nested)
+        })
+    }
+}
+
+/// Returns prefixes, one of which starts every path that the condition matches.
+fn path_prefixes(condition: &Condition) -> Vec<&str> {
+    const ANY_PATH: &str = "";
+
+    match condition {
+        Condition::Path(
+            PathMatch::Exact(prefix) | PathMatch::Prefix(prefix) | PathMatch::Below(prefix),
+        ) => vec![prefix],
+        Condition::Any(parts) => parts.iter().flat_map(path_prefixes).collect(),
+        Condition::All(parts) => parts
+            .iter()
+            .map(path_prefixes)
+            .find(|prefixes| !prefixes.contains(&ANY_PATH))
+            .unwrap_or_else(|| vec![ANY_PATH]),
+        _ => vec![ANY_PATH],
+    }
+}
