@@ -23,7 +23,7 @@ use tribune_client::txn;
 
 use crate::ca::order::Method;
 use crate::ca::{self, Transport, order};
-use crate::dns_records::DnsRecords;
+use crate::dns::records::DnsRecords;
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, lock, read_secret, to_json};
 use crate::loader;

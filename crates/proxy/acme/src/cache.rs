@@ -17,11 +17,11 @@ use tribune_base::clock::now_s;
 use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 
+use crate::dns::wildcards::is_certificate_name;
 use crate::kv_storage::to_json;
 use crate::records::short_hash;
 use crate::shared::Shared;
 use crate::store::{Certificates, HeldCertificate, add_newer};
-use crate::wildcards::is_certificate_name;
 
 /// How long to wait before saving the certificates again after a disk error.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);

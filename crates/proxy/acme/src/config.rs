@@ -15,10 +15,10 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_routes::settings::{Challenge, DnsSettings, ExternalAccount, Listener, Settings};
 use tribune_routes::table::is_dns_name;
 
+use crate::dns::wildcards::is_wildcard;
 use crate::error::AcmeError;
 use crate::records::{ChallengeKind, Keys};
-use crate::traefik_file::TraefikFile;
-use crate::wildcards::is_wildcard;
+use crate::traefik_import::TraefikFile;
 
 pub(crate) struct Config {
     /// The URL of the CA's ACME directory.

@@ -1,7 +1,7 @@
 //! Why a load balancer cannot get a certificate from a certificate authority (CA) by ACME. The
 //! messages appear in the log and in `tribune status`.
 
-use crate::dns_solver::DnsFailure;
+use crate::dns::solver::DnsFailure;
 use crate::records::ChallengeKind;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

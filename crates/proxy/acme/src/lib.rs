@@ -16,12 +16,10 @@ mod ca;
 mod cache;
 mod challenges;
 mod config;
-mod dns_records;
-mod dns_solver;
+mod dns;
 mod error;
 mod files;
 mod follower;
-mod import;
 mod kv_storage;
 mod loader;
 mod orders;
@@ -32,9 +30,8 @@ mod shared;
 mod snapshot;
 mod status;
 mod store;
-mod traefik_file;
+mod traefik_import;
 mod visits;
-mod wildcards;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -46,7 +43,7 @@ pub use tribune_diagnosis::balancers::{RoutingReport, TROUBLES_MAX};
 use tribune_routes::settings::Settings;
 
 use self::config::Config;
-pub use self::dns_solver::{DnsFailure, DnsSolver, TxtRecord};
+pub use self::dns::solver::{DnsFailure, DnsSolver, TxtRecord};
 pub use self::error::AcmeError;
 pub use self::files::{CertificateFile, FileReporter};
 pub use self::kv_storage::{Cluster, ClusterRequest};
@@ -79,9 +76,9 @@ impl Acme {
         };
         store.begin_loading();
         let shared = Arc::new(Shared::start(config, store, cluster, dns_solver));
-        import::serve(&shared);
+        traefik_import::serve(&shared);
         let mut tasks = JoinSet::new();
-        tasks.spawn(boxed(import::store_all(shared.clone())));
+        tasks.spawn(boxed(traefik_import::store_all(shared.clone())));
         if let Some(data_dir) = data_dir {
             tasks.spawn(boxed(cache::run(shared.clone(), data_dir.to_owned())));
         }

@@ -20,6 +20,7 @@ use tribune_client::txn;
 use tribune_sorted::SortedMap;
 
 use crate::ca::order;
+use crate::dns::wildcards::is_certificate_name;
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::records::Versioned;
@@ -27,7 +28,6 @@ use crate::renewal_schedule::NameRecord;
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::store::HeldCertificate;
-use crate::wildcards::is_certificate_name;
 
 /// How often to poll which names the certificate files cover, since no event announces a change.
 pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -359,7 +359,7 @@ mod tests {
 
     use super::*;
     use crate::config::Config;
-    use crate::dns_solver::tests::UnusedSolver;
+    use crate::dns::solver::tests::UnusedSolver;
     use crate::kv_storage::Cluster;
     use crate::store::Store;
 

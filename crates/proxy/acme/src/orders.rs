@@ -16,7 +16,7 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::attempt;
 use crate::ca::{Transport, renewal_window};
-use crate::dns_records::DnsRecords;
+use crate::dns::records::DnsRecords;
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, RETRY_PAUSE, to_json};
 use crate::loader::FILES_POLL_INTERVAL;

@@ -11,14 +11,14 @@ use tribune_client::txn;
 use tribune_ordering::CollectOrdered as _;
 
 use crate::config::Config;
-use crate::dns_solver::DnsSolver;
+use crate::dns::solver::DnsSolver;
+use crate::dns::wildcards::without_covered_hosts;
 use crate::error::AcmeError;
 use crate::kv_storage::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::records::Versioned;
 use crate::renewal_schedule::{IssuedCertificate, Ledger};
 use crate::snapshot::Snapshot;
 use crate::store::Store;
-use crate::wildcards::without_covered_hosts;
 
 /// The most check-and-set attempts for one update of the `Ledger`, the KV value that tracks the use
 /// of the CA's rate limits. Each conflict means that another certificate order has updated it, and

@@ -13,12 +13,12 @@ use tribune_base::clock::wall_ms;
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, TROUBLES_MAX};
 use tribune_ordering::Order as _;
 
+use crate::dns::wildcards::is_wildcard;
 use crate::error::AcmeError;
 use crate::kv_storage::{Cluster, HeldKey, to_json};
 use crate::renewal_schedule::{Observations, next_order};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
-use crate::wildcards::is_wildcard;
 
 /// The pause between two updates of the list of certificates that have a problem.
 const REPORT_PAUSE: Duration = Duration::from_secs(2);

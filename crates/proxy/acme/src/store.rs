@@ -22,9 +22,9 @@ use tribune_cert_store::{CertificateStore, Issuer};
 use tribune_pki::CertificateInfo;
 use tribune_routes::table::FixedHashMap;
 
+use crate::dns::wildcards::wildcard_for;
 use crate::records::CertificateSecret;
 use crate::visits::Visits;
-use crate::wildcards::wildcard_for;
 
 /// For this long after the ACME tasks have started, a TLS handshake may wait for its certificate to
 /// be loaded from the cluster. An agent needs a few seconds to find its servers.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
-use crate::dns_solver::TxtRecord;
+use crate::dns::solver::TxtRecord;
 
 /// The pauses after successive failures to remove the records. After the last pause, one more
 /// failure ends the attempts, since the zone may no longer exist.

@@ -30,8 +30,8 @@ pub(crate) use self::early::{AttemptContext, EarlyRetry};
 pub(crate) use self::ledger::{Ledger, OrderDelay, OrderKind};
 pub(crate) use self::renewal::IssuedCertificate;
 pub(crate) use self::units::DAY_MS;
+use crate::dns::wildcards::is_certificate_name;
 use crate::snapshot::Snapshot;
-use crate::wildcards::is_certificate_name;
 
 /// How long the KV keys of a host name are kept once the name needs no certificate anymore. The
 /// time counts from the expiry of its certificate or from the last attempt to order one, whichever

@@ -3,11 +3,14 @@
 //!
 //! Invariant: an imported certificate never replaces a newer one, so importing is repeatable.
 
+mod file;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+pub(crate) use self::file::TraefikFile;
 use crate::error::AcmeError;
 use crate::kv_storage::Consistency;
 use crate::loader;

@@ -9,7 +9,7 @@ use tribune_base::clock::wall_ms;
 use tribune_client::txn;
 use tribune_routes::settings::DnsSettings;
 
-use crate::dns_solver::{DnsFailure, TxtRecord};
+use crate::dns::solver::{DnsFailure, TxtRecord};
 use crate::error::AcmeError;
 use crate::kv_storage::{Consistency, lock, to_json};
 use crate::records::{NO_CHALLENGE, Versioned};

@@ -13,9 +13,9 @@ use base64::prelude::BASE64_STANDARD;
 use serde::Deserialize;
 use tribune_cert_store::dns_names;
 
+use crate::dns::wildcards::is_certificate_name;
 use crate::records::{CertificateSecret, url_host};
 use crate::store::{Certificate, Certificates, HeldCertificate};
-use crate::wildcards::is_certificate_name;
 
 /// The usable contents of an `acme.json`.
 #[derive(Default)]
