@@ -104,7 +104,10 @@ def dns_block(provider: str, **settings: Any) -> dict[str, Any]:
 
 
 class Secondary(socketserver.UDPServer):
-    """A second name server of example.test. While `is_behind` is set, it has no TXT records."""
+    """A second name server of example.test. While `is_behind` is set, it has no TXT records.
+
+    `denials` counts the queries for TXT records that it has answered meanwhile.
+    """
 
     def __init__(self, sandbox: Sandbox, bind: Bind, *, is_behind: bool) -> None:
         super().__init__((SECONDARY, 53), _SecondaryHandler)
@@ -126,7 +129,9 @@ class _SecondaryHandler(socketserver.BaseRequestHandler):
             response = dns.message.make_response(query)
             response.flags |= dns.flags.AA
             response.set_rcode(dns.rcode.NXDOMAIN)
-            self.server.denials += 1
+            # A lookup of a CNAME or an SOA record reaches whichever server BIND lists first.
+            if query.question[0].rdtype == dns.rdatatype.TXT:
+                self.server.denials += 1
         else:
             response = dns.query.udp(query, PRIMARY, DEADLINE_SECONDS)
         connection.sendto(response.to_wire(), self.client_address)
