@@ -1,6 +1,8 @@
 //! Limits what a `tribune lb` process can say. Unlike an agent, it is not a member of the cluster,
 //! and only its token entitles it to report.
 
+use tribune_state::acl::Denial;
+
 use crate::activity::Part;
 use crate::balancer::BalancerState;
 use crate::cause::Cause;
@@ -30,7 +32,8 @@ pub fn without_token(mut report: Report) -> Report {
     });
     for row in &mut report.activities {
         if let Some(last) = &mut row.last_failure {
-            TOKEN_IS_GONE.clone_into(&mut last.failure.error);
+            // The error is shown after a sentence for the cause, so it must not repeat the cause.
+            last.failure.error = Denial::UnknownToken.to_string();
         }
     }
     for state in &mut report.balancers {
@@ -111,6 +114,6 @@ mod tests {
         assert_eq!(parts(&report), [Part::BalancerUpdates]);
         assert_eq!(report.balancers[0].failures, [TOKEN_IS_GONE]);
         let last = report.activities[0].last_failure.as_ref().unwrap();
-        assert_eq!(last.failure.error, TOKEN_IS_GONE);
+        assert_eq!(last.failure.error, "ACL not found");
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, RoutingReport};
 use tribune_outcomes::balancer::BalancerState;
+use tribune_outcomes::separate_balancer::without_token;
 use tribune_outcomes::{Cause, Part, TokenUse};
 use tribune_state::acl::Resource;
 use tribune_state::kv::{KvCommand, KvSet};
@@ -138,4 +139,26 @@ fn the_state_in_a_report_and_the_failing_job_are_one_problem() {
     let known = world.outcomes.reports.last_mut().unwrap();
     Arc::make_mut(&mut known.report).balancers.push(state);
     world.expect(&["critical: A load balancer on n1 cannot serve some or all of its routes."]);
+}
+
+#[test]
+fn the_cause_is_stated_once_for_a_balancer_whose_token_was_deleted() {
+    let mut world = World::formed();
+    let cause = Cause::TokenNotFound {
+        token: TokenUse::Balancer,
+    };
+    let job = world.report("n1", Part::BalancerUpdates, "", cause);
+    let state = BalancerState {
+        address: job.activity.name.clone(),
+        ..BalancerState::default()
+    };
+    let known = world.outcomes.reports.last_mut().unwrap();
+    let mut report = Arc::unwrap_or_clone(known.report.clone());
+    report.balancers.push(state);
+    known.report = Arc::new(without_token(report));
+
+    let problem =
+        world.expect(&["critical: A load balancer on n1 cannot serve some or all of its routes."]);
+    let mentions = problem.cause.matches("does not exist").count();
+    assert_eq!(mentions, 1, "{}", problem.cause);
 }
