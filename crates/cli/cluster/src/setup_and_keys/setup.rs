@@ -31,9 +31,10 @@ use super::setup_files::{
     CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder,
     with_lower_bootstrap_expect,
 };
+use super::setup_front_door::FrontDoors;
 use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
-use super::{setup_front_door, setup_gossip_key, setup_join_token};
+use super::{setup_gossip_key, setup_join_token};
 
 pub const COMMAND: Command = Command {
     name: "setup",
@@ -181,7 +182,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let primary_change = setup_primary::update(&out, flags, &mut plan, is_first_run)?;
     let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named_servers, flags)?;
-    let front_doors = setup_front_door::add_to_plan(&mut plan, flags)?;
+    let front_doors = FrontDoors::add_to_plan(&mut plan, flags)?;
     let join_token = setup_join_token::from_flag(console, flags, &plan)?;
     let key_change = setup_gossip_key::replace(&out, &mut plan, flags)?;
     let has_new_key = key_change.is_some() && !is_first_run;
@@ -208,7 +209,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     writer.write_all(&earlier_servers)?;
     let changes = writer.changes;
-    for (name, text) in setup_front_door::files(&plan, &front_doors) {
+    for (name, text) in front_doors.files(console.program()) {
         out.write(&name, &text)?;
     }
     // The settings are saved last. If this run fails halfway, the next one still reads the old
@@ -238,13 +239,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         &plan,
         primary_change,
     ));
-    console.print(&setup_front_door::advice(
-        console.program(),
-        &out.0,
-        &plan,
-        &front_doors,
-        is_new_primary,
-    ));
+    console.print(&front_doors.advice(console.program(), &out.0, is_new_primary));
     console.print(&removal_advice(
         console.program(),
         &removed,

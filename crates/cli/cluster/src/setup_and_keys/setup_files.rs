@@ -9,6 +9,8 @@ use serde_json::json;
 use tribune_state::backup::tokens::NEW_NODE_POLICY;
 use uuid::Uuid;
 
+use super::setup_front_door::FrontDoor;
+
 pub(super) const CONFIG: &str = "agent.hcl";
 
 // The secrets are in a subdirectory, because an agent warns about unknown files next to its
@@ -20,17 +22,6 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
 /// The description of the token with which new client agents get their certificates.
 pub(super) const JOIN_TOKEN_DESCRIPTION: &str = "New client agents";
-
-pub(super) const FRONT_DOOR_POLICY: &str = "tribune-front-door";
-/// What a front door needs, in addition to the node identity of its agent. The token is also the
-/// agent's `dns` token, so it may read prepared queries.
-pub(super) const FRONT_DOOR_RULES: &str = r#"service_prefix "" { policy = "read" }
-node_prefix "" { policy = "read" }
-query_prefix "" { policy = "read" }
-key_prefix "tribune/acme/" { policy = "write" }
-key_prefix "tribune/certificate-reports/" { policy = "write" }
-session_prefix "" { policy = "write" }
-"#;
 
 /// The id of the built-in policy that allows everything.
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
@@ -217,21 +208,24 @@ acl {{
             }),
         ];
 
-        let front_door_policy = Uuid::new_v4();
-        if !self.front_door_tokens.is_empty() {
+        for (node, &secret) in &self.front_door_tokens {
+            let front_door = FrontDoor {
+                node: node.clone(),
+                datacenter: self.datacenter.clone(),
+                secret,
+            };
+            let policy = Uuid::new_v4();
             policies.push(json!({
-                "ID": front_door_policy,
-                "Name": FRONT_DOOR_POLICY,
+                "ID": policy,
+                "Name": front_door.policy_name(),
                 "Description": "Reads routes and orders certificates",
-                "Rules": FRONT_DOOR_RULES,
+                "Rules": front_door.rules(),
             }));
-        }
-        for (node, secret) in &self.front_door_tokens {
             tokens.push(json!({
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": secret,
-                "Description": format!("Front door on {node}"),
-                "Policies": [{ "ID": front_door_policy }],
+                "Description": front_door.token_description(),
+                "Policies": [{ "ID": policy }],
                 "NodeIdentities": [{ "NodeName": node, "Datacenter": self.datacenter }],
             }));
         }
