@@ -169,10 +169,11 @@ def test_bind_accepts_every_algorithm_and_both_forms_of_a_key(
     hosts, blocks = [], []
     for algorithm in ALGORITHMS:
         bare_file = sandbox.write(f"{algorithm}.secret", f"\ufeff{bind.secret(algorithm)}\r\n")
-        bare = {"tsig_key_name": algorithm, "tsig_algorithm": algorithm, "zone": "example.test"}
+        # Users of lego and Traefik write the algorithm with a final dot.
+        bare = {"tsig_key_name": algorithm, "tsig_algorithm": f"{algorithm}."}
         forms = {
             "statement": {"tsig_key_file": str(bind.key_file(algorithm))},
-            "bare": {"tsig_key_file": str(bare_file), **bare},
+            "bare": {"tsig_key_file": str(bare_file), "zone": "example.test", **bare},
         }
         for form, key in forms.items():
             hosts.append(f"{form}-{algorithm}.example.test")

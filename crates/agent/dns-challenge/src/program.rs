@@ -1,17 +1,13 @@
-//! Adds and removes TXT values by running the operator's program. The arguments are those of lego's
-//! `exec` provider, so that a script that was written for lego or Traefik keeps working.
+//! Adds and removes TXT values by running the operator's program. It gets the same arguments as
+//! from lego's `exec` provider, so that a script that was written for lego or Traefik still works.
 //!
 //! Invariant: the program's output is discarded, because it may contain the provider's secret.
-
-use std::time::Duration;
 
 use tokio::process::Command;
 use tribune_cloud::{TxtAction, TxtChange};
 use tribune_routes::settings::ProgramSettings;
 
 use crate::error::DnsError;
-
-const PROGRAM_TIME_MAX: Duration = Duration::from_secs(120);
 
 pub(crate) async fn run(settings: &ProgramSettings, change: TxtChange<'_>) -> Result<(), DnsError> {
     let verb = match change.action {
@@ -24,7 +20,8 @@ pub(crate) async fn run(settings: &ProgramSettings, change: TxtChange<'_>) -> Re
     command.args(&settings.arguments).args(added_arguments);
 
     let no_input: &[u8] = &[];
-    let status = tribune_subprocess::run(command, no_input, PROGRAM_TIME_MAX, |_output| {})
+    let time_max = ProgramSettings::TIME_MAX;
+    let status = tribune_subprocess::run(command, no_input, time_max, |_output| {})
         .await
         .map_err(|cause| DnsError::ProgramNotStarted {
             program: settings.program.clone(),
@@ -33,7 +30,7 @@ pub(crate) async fn run(settings: &ProgramSettings, change: TxtChange<'_>) -> Re
     let outcome = match status {
         Some(status) if status.success() => return Ok(()),
         Some(status) => status.to_string(),
-        None => format!("it was killed after {PROGRAM_TIME_MAX:?}"),
+        None => format!("it was killed after {time_max:?}"),
     };
     // The configured arguments are left out, in case the operator has put a secret there.
     let omission = if settings.arguments.is_empty() {

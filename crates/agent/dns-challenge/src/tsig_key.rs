@@ -33,23 +33,22 @@ impl TsigKey {
         let secret = file
             .secret
             .and_then(|secret| BASE64_STANDARD.decode(secret).ok())
+            .filter(|secret| !secret.is_empty())
             .ok_or_else(|| invalid("it must contain one key statement, or a secret in Base64"))?;
         let name = settings.key_name.as_deref().or(file.name);
         let name = name.ok_or_else(|| invalid("it does not name the key: set tsig_key_name"))?;
         let name = encode_name(&name.trim_end_matches('.').to_ascii_lowercase())
             .map_err(|_| invalid("the key's name is not a valid DNS name"))?;
 
-        let written = file.algorithm.unwrap_or("hmac-sha256");
-        let (algorithm_name, algorithm) = TsigAlgorithm::NAMES
-            .into_iter()
-            .find(|(name, algorithm)| match settings.algorithm {
-                Some(chosen) => chosen == *algorithm,
-                None => name.eq_ignore_ascii_case(written),
-            })
-            .ok_or_else(|| invalid("its algorithm is not supported: use hmac-sha256"))?;
+        let algorithm = match (settings.algorithm, file.algorithm) {
+            (Some(configured), _) => configured,
+            (None, Some(written)) => TsigAlgorithm::named(written)
+                .ok_or_else(|| invalid("its algorithm is not supported: use hmac-sha256"))?,
+            (None, None) => TsigAlgorithm::HmacSha256,
+        };
         Ok(TsigKey {
             name,
-            algorithm: encode_name(algorithm_name)?,
+            algorithm: encode_name(algorithm.name())?,
             secret: hmac::Key::new(hmac_of(algorithm), &secret),
         })
     }
@@ -143,7 +142,7 @@ pub(crate) mod tests {
             (statement, None, "acme", "hmac-sha512"),
             (statement, Some("other"), "other", "hmac-sha512"),
             (
-                "//x\nkey a { /* y */ algorithm hmac-sha1; secret \"//hushAA\"; }; # z",
+                "//x\nkey a { /* y */ algorithm HMAC-SHA1.; secret \"//hushAA\"; }; # z",
                 None,
                 "a",
                 "hmac-sha1",
@@ -171,6 +170,7 @@ pub(crate) mod tests {
     fn no_error_quotes_the_file() {
         for (text, expected) in [
             ("", "one key statement"),
+            ("\"\"", "one key statement"),
             ("hush!", "one key statement"),
             ("hush", "set tsig_key_name"),
             ("key a { algorithm hush; secret hush; };", "not supported"),

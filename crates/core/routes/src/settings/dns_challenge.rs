@@ -164,10 +164,21 @@ impl DnsSettings {
 
 impl Propagation {
     fn read(block: &mut Block<'_>) -> Result<Propagation, SettingsError> {
+        let is_checked = block.optional("check_propagation")?;
+        let timeout = block.optional("propagation_timeout")?;
+        let delay = block.duration_or_zero("propagation_delay")?;
+        for (key, wait) in [
+            ("propagation_timeout", timeout),
+            ("propagation_delay", delay),
+        ] {
+            if wait.is_some_and(|wait| wait > WAIT_MAX) {
+                return Err(block.error(key, "must be at most 2h"));
+            }
+        }
         Ok(Propagation {
-            is_checked: block.optional("check_propagation")?.unwrap_or(true),
-            timeout: read_wait(block, "propagation_timeout")?.unwrap_or(TIMEOUT_DEFAULT),
-            delay: read_wait(block, "propagation_delay")?.unwrap_or_default(),
+            is_checked: is_checked.unwrap_or(true),
+            timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
+            delay: delay.unwrap_or_default(),
         })
     }
 }
@@ -206,7 +217,7 @@ impl DnsProvider {
 impl Rfc2136Settings {
     fn read(block: &mut Block<'_>) -> Result<Rfc2136Settings, SettingsError> {
         let key_name = block.text("tsig_key_name")?;
-        let algorithm = block.choice("tsig_algorithm", &TsigAlgorithm::NAMES)?;
+        let algorithm = TsigAlgorithm::read(block)?;
         let zone = block.text("zone")?.map(|zone| normalised(&zone));
         let server: String = block.required("server")?;
         let Some(server) = with_port(&server) else {
@@ -224,17 +235,49 @@ impl Rfc2136Settings {
 }
 
 impl TsigAlgorithm {
-    /// The algorithms by the names that DNS messages and BIND's key files use.
-    /// Source: RFC 8945, section 6.
-    pub const NAMES: [(&str, TsigAlgorithm); 4] = [
-        ("hmac-sha1", TsigAlgorithm::HmacSha1),
-        ("hmac-sha256", TsigAlgorithm::HmacSha256),
-        ("hmac-sha384", TsigAlgorithm::HmacSha384),
-        ("hmac-sha512", TsigAlgorithm::HmacSha512),
+    const ALL: [TsigAlgorithm; 4] = [
+        TsigAlgorithm::HmacSha1,
+        TsigAlgorithm::HmacSha256,
+        TsigAlgorithm::HmacSha384,
+        TsigAlgorithm::HmacSha512,
     ];
+
+    /// Returns the algorithm with this name. The name is a DNS name, so neither its case nor a
+    /// final dot matters.
+    pub fn named(name: &str) -> Option<TsigAlgorithm> {
+        let name = normalised(name);
+        Self::ALL
+            .into_iter()
+            .find(|algorithm| algorithm.name() == name)
+    }
+
+    /// Returns the name that DNS messages and BIND's key files use. Source: RFC 8945, section 6.
+    pub fn name(self) -> &'static str {
+        match self {
+            TsigAlgorithm::HmacSha1 => "hmac-sha1",
+            TsigAlgorithm::HmacSha256 => "hmac-sha256",
+            TsigAlgorithm::HmacSha384 => "hmac-sha384",
+            TsigAlgorithm::HmacSha512 => "hmac-sha512",
+        }
+    }
+
+    fn read(block: &mut Block<'_>) -> Result<Option<TsigAlgorithm>, SettingsError> {
+        let Some(name) = block.text("tsig_algorithm")? else {
+            return Ok(None);
+        };
+        let Some(algorithm) = TsigAlgorithm::named(&name) else {
+            let choices = Self::ALL.map(TsigAlgorithm::name).join(", ");
+            let reason = format!("must be one of {choices}, not {name:?}");
+            return Err(block.error("tsig_algorithm", reason));
+        };
+        Ok(Some(algorithm))
+    }
 }
 
 impl ProgramSettings {
+    /// The time limit for one run of the program.
+    pub const TIME_MAX: Duration = Duration::from_secs(120);
+
     fn read(block: &mut Block<'_>) -> Result<ProgramSettings, SettingsError> {
         let mut command = block.list::<String>("command")?.into_iter();
         let Some(program) = command.next().filter(|program| !program.is_empty()) else {
@@ -311,14 +354,6 @@ fn read_domains(block: &mut Block<'_>) -> Result<Vec<String>, SettingsError> {
         return Err(block.error("domains", "must list at least one domain"));
     }
     Ok(domains)
-}
-
-fn read_wait(block: &mut Block<'_>, key: &'static str) -> Result<Option<Duration>, SettingsError> {
-    let wait: Option<Duration> = block.optional(key)?;
-    if wait.is_some_and(|wait| wait > WAIT_MAX) {
-        return Err(block.error(key, "must be at most 2h"));
-    }
-    Ok(wait)
 }
 
 /// Adds the port of DNS to a host name or an address that has no port. Returns `None` if the text

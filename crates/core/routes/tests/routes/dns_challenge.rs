@@ -1,7 +1,7 @@
 //! The `dns` blocks and the wildcards of an `acme` block.
 
 use serde_json::{Value, json};
-use tribune_routes::settings::{DnsProvider, DnsSettings, Settings, SettingsError};
+use tribune_routes::settings::{DnsProvider, DnsSettings, Settings, SettingsError, TsigAlgorithm};
 
 fn read(acme: &Value) -> Result<Vec<DnsSettings>, SettingsError> {
     let mut block = json!({ "listen_https": ":443", "routes_from_tags": true, "acme": acme });
@@ -55,6 +55,36 @@ fn a_server_gets_port_53_unless_it_has_a_port() {
             });
         assert_eq!(found.as_deref(), expected, "{server}");
     }
+}
+
+#[test]
+fn the_name_of_an_algorithm_may_have_a_final_dot_and_capitals() {
+    for (name, expected) in [
+        ("hmac-sha256", Some(TsigAlgorithm::HmacSha256)),
+        ("hmac-sha256.", Some(TsigAlgorithm::HmacSha256)),
+        ("HMAC-SHA512.", Some(TsigAlgorithm::HmacSha512)),
+        ("hmac-md5.sig-alg.reg.int.", None),
+    ] {
+        let dns = json!({
+            "domains": ["a.org"], "provider": "rfc2136", "server": "ns", "tsig_key_file": "key",
+            "tsig_algorithm": name,
+        });
+        let found = read(&json!({ "dns": dns }))
+            .ok()
+            .map(|blocks| match &blocks[0].provider {
+                DnsProvider::Rfc2136(settings) => settings.algorithm.unwrap(),
+                _ => panic!("another provider"),
+            });
+        assert_eq!(found, expected, "{name}");
+    }
+}
+
+#[test]
+fn a_propagation_delay_may_be_zero() {
+    let mut dns = program("a.org");
+    dns["propagation_delay"] = "0s".into();
+    let blocks = read(&json!({ "dns": dns })).unwrap();
+    assert!(blocks[0].propagation.delay.is_zero());
 }
 
 #[test]

@@ -42,11 +42,11 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "For `rfc2136`, the name of the key. It is required if the file has only the secret.";
     "load_balancer.acme.dns.tsig_algorithm" "string" "the one in the file, or `hmac-sha256`"
         : "For `rfc2136`, the algorithm of the key: `\"hmac-sha256\"`, `\"hmac-sha384\"`, \
-           `\"hmac-sha512\"` or `\"hmac-sha1\"`.";
+           `\"hmac-sha512\"` or `\"hmac-sha1\"`. The name may end in a dot.";
     "load_balancer.acme.dns.command" "list of strings" "required for `exec`"
         : "A program and its first arguments. The load balancer appends `present` or `cleanup`, \
            the record's name with a final dot, and the record's value.";
-    "load_balancer.acme.dns.resolvers" "list of strings" "those in `/etc/resolv.conf`"
+    "load_balancer.acme.dns.resolvers" "list of strings" "the servers in `/etc/resolv.conf`"
         : "The DNS servers that look up CNAME records and the zone's name servers, such as \
            `[\"1.1.1.1\"]`. Set it if this machine sees an internal version of the zone.";
     "load_balancer.acme.dns.follow_cnames" "boolean" "`true`"
