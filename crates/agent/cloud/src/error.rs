@@ -39,8 +39,16 @@ pub enum CloudError {
     /// may silently omit from a list whatever the caller is not allowed to read.
     #[error("no network interface matches: check its tags and the permission {permission}")]
     NoInterface { permission: &'static str },
-    #[error("the credentials give access to no public zone that contains {0}")]
+    #[error(
+        "the credentials give access to no public zone that contains {0}: check their account and \
+         permissions, or set zone_id"
+    )]
     NoZone(String),
+    #[error(
+        "the provider has not applied the change to {0} after several minutes: check whether it \
+         reports an outage"
+    )]
+    StillPending(String),
     /// Adds to another error where the credentials came from, such as the path of a key file.
     #[error("with {origin}: {cause}")]
     WithCredentials {
@@ -168,8 +176,6 @@ pub enum CallError {
     NoKeys,
     #[error("the response does not identify the change")]
     NoChangeId,
-    #[error("the change is still pending after several minutes")]
-    StillPending,
     #[error("the next page is on another host, which must not get the token")]
     ForeignNextPage,
 }

@@ -1,7 +1,7 @@
 //! Calls the APIs of clouds: for the addresses of agents to join (ADR 32), and to publish the TXT
 //! records with which a load balancer proves control of a domain (ADR 47).
 //!
-//! Invariants: this crate writes nothing to a cloud but those records, and no error contains a
+//! Invariants: this crate writes nothing to a cloud but TXT records, and no error contains a
 //! secret. No credentials are kept between two calls, so rotating them needs no restart.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -139,16 +139,17 @@ pub(crate) async fn change_set(
         }
     };
     match change.action {
-        TxtAction::Add => wait_until_applied(zone, &change_id).await,
+        TxtAction::Add => wait_until_applied(zone, change, &change_id).await,
         TxtAction::Remove => Ok(()),
     }
 }
 
-async fn wait_until_applied(zone: &impl SetZone, change_id: &str) -> Result<(), CloudError> {
-    let still_pending = || CloudError::Failed {
-        action: CHANGE_ACTION,
-        cause: CallError::StillPending,
-    };
+async fn wait_until_applied(
+    zone: &impl SetZone,
+    change: TxtChange<'_>,
+    change_id: &str,
+) -> Result<(), CloudError> {
+    let still_pending = || CloudError::StillPending(change.name.to_owned());
     let mut last_error = still_pending();
     for _ in 0..STATUS_REQUESTS_MAX {
         last_error = match zone.is_applied(change_id).await {
@@ -260,5 +261,14 @@ mod tests {
             let outcome = change_set(&zone, change(TxtAction::Add)).await;
             assert_eq!(outcome.is_ok(), succeeds);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_that_stays_pending_names_its_record() {
+        let zone = ContestedZone::default();
+        zone.pending_statuses.set(usize::MAX);
+        let change = change(TxtAction::Add);
+        let message = change_set(&zone, change).await.unwrap_err().to_string();
+        assert!(message.contains(change.name), "{message}");
     }
 }

@@ -21,14 +21,14 @@ pub enum DnsError {
     InvalidName(String),
     #[error("cannot look up the name server {server}: {cause}")]
     UnknownServer { server: String, cause: io::Error },
-    #[error("the name server {server} does not answer: {cause}")]
+    #[error("the name server {server} does not answer: {cause}. Check its address and firewalls")]
     NoAnswer {
         server: SocketAddr,
         cause: io::Error,
     },
     #[error("the response of the name server {0} is malformed")]
     Malformed(SocketAddr),
-    #[error("the name server {server} answers {code} for {name}")]
+    #[error("the resolver {server} answers {code} for {name}: set resolvers in the dns block")]
     Lookup {
         server: SocketAddr,
         name: String,
@@ -38,19 +38,40 @@ pub enum DnsError {
     NoResolver,
     #[error("the CNAME records of {0} form a loop, or a chain that is too long")]
     AliasLoop(String),
-    #[error("cannot find the zone that contains {0}")]
-    NoZone(String),
-    #[error("cannot find a name server of the zone {0}")]
-    NoNameServer(String),
     #[error(
-        "{name} is not visible after {waited:?}: {reason}. Raise propagation_timeout, or set \
-         resolvers if this machine sees an internal version of the zone"
+        "the resolvers know no zone that contains {0}: check that the domain exists, or set \
+         resolvers in the dns block"
     )]
+    NoZone(String),
+    #[error(
+        "the resolvers know no name server of the zone {0}: check its NS records and their \
+         addresses, or set resolvers in the dns block"
+    )]
+    NoNameServer(String),
+    /// `obstacle` is the result of the last check, and includes the remedy.
+    #[error("{name} is not visible after {waited:?}: {obstacle}")]
     NotVisible {
         name: String,
         waited: Duration,
-        reason: String,
+        obstacle: Box<DnsError>,
     },
+    #[error("the DNS servers have not answered yet. Raise propagation_timeout, or set resolvers")]
+    CheckUnfinished,
+    #[error(
+        "the name server {0} lacks the value. Raise propagation_timeout, or set resolvers if this \
+         machine sees an internal version of the zone"
+    )]
+    ValueMissing(String),
+    #[error(
+        "no name server of the zone answers. If a firewall blocks port 53, set \
+         check_propagation = false and a propagation_delay"
+    )]
+    NameServersSilent,
+    #[error(
+        "the name server {server} does not say which zone contains {name}: set server to the \
+         zone's primary name server, or set zone if it refuses unsigned queries"
+    )]
+    ZoneNotServed { server: SocketAddr, name: String },
     #[error("tsig_key_file cannot be used: {0}")]
     KeyFile(String),
     #[error("the name server {server} refuses to update the zone {zone}: {reason}")]
@@ -59,7 +80,10 @@ pub enum DnsError {
         zone: String,
         reason: &'static str,
     },
-    #[error("the response of the name server {0} is not signed with the TSIG key")]
+    #[error(
+        "the response of the name server {0} is not signed with the TSIG key: set server to the \
+         zone's primary name server itself, not to a proxy or a resolver"
+    )]
     UnsignedResponse(SocketAddr),
     #[error("cannot run {program:?}: {cause}")]
     ProgramNotStarted { program: String, cause: io::Error },

@@ -52,6 +52,7 @@ impl Code {
     pub const NO_SUCH_NAME: Code = Code(3);
     pub const REFUSED: Code = Code(5);
     pub const NOT_AUTHORITATIVE: Code = Code(9);
+    pub const NOT_IN_ZONE: Code = Code(10);
 
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -143,7 +144,7 @@ impl Response {
         self.code == Code::NO_ERROR || self.code == Code::NO_SUCH_NAME
     }
 
-    /// Returns the answers for `name` itself, without those that a CNAME record leads to.
+    /// Returns the answers for `name` itself, and none for the target of a CNAME record.
     pub fn records_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a RecordData> {
         let own = self
             .answers

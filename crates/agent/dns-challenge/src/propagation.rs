@@ -18,7 +18,7 @@ use crate::resolver::{NameServer, Resolver};
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
 /// What one name server says about the record.
-enum Sighting {
+enum ServerAnswer {
     Present,
     Missing,
     Unknown,
@@ -30,17 +30,17 @@ pub(crate) async fn wait(
     record: &TxtRecord,
     time_max: Duration,
 ) -> Result<(), DnsError> {
-    let mut reason = "the DNS servers do not answer".to_owned();
+    let mut obstacle = DnsError::CheckUnfinished;
     let polling = async {
         let servers = loop {
             match resolver.name_servers(&record.name).await {
                 Ok(servers) => break servers,
-                Err(error) => reason = error.to_string(),
+                Err(error) => obstacle = error,
             }
             sleep(POLL_PAUSE).await;
         };
-        while let Some(obstacle) = find_obstacle(&servers, record).await {
-            reason = obstacle;
+        while let Err(error) = check_visible(&servers, record).await {
+            obstacle = error;
             sleep(POLL_PAUSE).await;
         }
     };
@@ -48,30 +48,26 @@ pub(crate) async fn wait(
     outcome.map_err(|_| DnsError::NotVisible {
         name: record.name.clone(),
         waited: time_max,
-        reason,
+        obstacle: Box::new(obstacle),
     })
 }
 
-/// Asks all servers once. Returns why the record is not visible, or `None` if it is.
-async fn find_obstacle(servers: &[NameServer], record: &TxtRecord) -> Option<String> {
-    let sightings = join_all(servers.iter().map(|server| look(server, record))).await;
-    let mut is_present = false;
-    for (server, sighting) in servers.iter().zip(sightings) {
-        match sighting {
-            Sighting::Present => is_present = true,
-            Sighting::Missing => {
-                return Some(format!("the name server {} lacks the value", server.name));
-            }
-            Sighting::Unknown => {}
+/// Asks all servers once, and fails with the reason if the record is not visible.
+async fn check_visible(servers: &[NameServer], record: &TxtRecord) -> Result<(), DnsError> {
+    let answers = join_all(servers.iter().map(|server| ask_for_value(server, record))).await;
+    let mut outcome = Err(DnsError::NameServersSilent);
+    for (server, answer) in servers.iter().zip(answers) {
+        match answer {
+            ServerAnswer::Present => outcome = Ok(()),
+            ServerAnswer::Missing => return Err(DnsError::ValueMissing(server.name.clone())),
+            ServerAnswer::Unknown => {}
         }
     }
-    let silence = "no name server of the zone answers; if a firewall blocks port 53, set \
-                   check_propagation = false";
-    (!is_present).then(|| silence.to_owned())
+    outcome
 }
 
 /// Asks a server at one address after another, since this machine may lack IPv4 or IPv6.
-async fn look(server: &NameServer, record: &TxtRecord) -> Sighting {
+async fn ask_for_value(server: &NameServer, record: &TxtRecord) -> ServerAnswer {
     let expected = RecordData::Txt(record.value.clone().into_bytes());
     for &address in &server.addresses {
         let Ok(response) = exchange::ask(address, &record.name, RecordType::TXT).await else {
@@ -81,13 +77,13 @@ async fn look(server: &NameServer, record: &TxtRecord) -> Sighting {
             .records_of(&record.name)
             .any(|data| *data == expected)
         {
-            return Sighting::Present;
+            return ServerAnswer::Present;
         }
         if response.is_authoritative && response.is_conclusive() {
-            return Sighting::Missing;
+            return ServerAnswer::Missing;
         }
     }
-    Sighting::Unknown
+    ServerAnswer::Unknown
 }
 
 #[cfg(test)]
@@ -113,12 +109,40 @@ mod tests {
             server("a", &[&refusing, &current]),
             server("b", &[&refusing]),
         ];
-        assert_eq!(find_obstacle(&servers, &record).await, None);
+        check_visible(&servers, &record).await.unwrap();
         let servers = [server("a", &[&current]), server("b", &[&behind])];
-        let obstacle = find_obstacle(&servers, &record).await.unwrap();
-        assert_eq!(obstacle, "the name server b lacks the value");
+        let error = check_visible(&servers, &record).await.unwrap_err();
+        assert!(
+            matches!(&error, DnsError::ValueMissing(name) if name == "b"),
+            "{error}"
+        );
         let servers = [server("a", &[&refusing])];
-        let obstacle = find_obstacle(&servers, &record).await.unwrap();
-        assert!(obstacle.starts_with("no name server"), "{obstacle}");
+        let error = check_visible(&servers, &record).await.unwrap_err();
+        assert!(matches!(error, DnsError::NameServersSilent), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_failed_lookup_has_its_own_remedy_instead_of_a_longer_timeout() {
+        let server = MockServer::start(&["a.test SOA"]).await;
+        let resolver = Resolver::new(&[server.address]).unwrap();
+        for (name, expected) in [
+            (
+                "c.b.test",
+                "no zone that contains c.b.test: check that the domain exists",
+            ),
+            (
+                "c.a.test",
+                "no name server of the zone a.test: check its NS records",
+            ),
+        ] {
+            let record = TxtRecord {
+                name: name.to_owned(),
+                value: "ours".to_owned(),
+            };
+            let outcome = wait(&resolver, &record, POLL_PAUSE).await;
+            let message = outcome.unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
+            assert!(!message.contains("propagation_timeout"), "{message}");
+        }
     }
 }

@@ -3,7 +3,6 @@
 //! A recursive server remembers that a name is missing, and the CA may use the same server. So the
 //! questions about the record's own name go to the zone's name servers, if they can be reached.
 
-use std::iter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
@@ -80,21 +79,20 @@ impl Resolver {
     /// Returns the name of the innermost zone that contains `name`, which may not exist yet.
     pub async fn zone(&self, name: &str) -> Result<String, DnsError> {
         let response = self.ask_without_caching(name, RecordType::SOA).await?;
-        if response
-            .records_of(name)
-            .any(|data| *data == RecordData::Soa)
-        {
+        if is_apex(name, &response) {
             return Ok(name.to_owned());
         }
-        self.zone_of_existing(parent_of(name)).await
+        self.zone_above(name).await
     }
 
-    async fn zone_of_existing<'a>(&self, name: &'a str) -> Result<String, DnsError> {
-        let parent = |name: &&'a str| name.split_once('.').map(|(_, parent)| parent);
-        for candidate in iter::successors(Some(name), parent) {
+    /// Returns the innermost zone that contains the parent of `name`. This asks nothing about
+    /// `name` itself, so no recursive server remembers it as missing.
+    async fn zone_above(&self, name: &str) -> Result<String, DnsError> {
+        let mut candidate = name;
+        while let Some((_, parent)) = candidate.split_once('.') {
+            candidate = parent;
             let response = self.ask(candidate, RecordType::SOA).await?;
-            let mut records = response.records_of(candidate);
-            if records.any(|data| *data == RecordData::Soa) {
+            if is_apex(candidate, &response) {
                 return Ok(candidate.to_owned());
             }
         }
@@ -167,7 +165,7 @@ impl Resolver {
     }
 
     async fn ask_name_servers(&self, name: &str, record_type: RecordType) -> Option<Response> {
-        let zone = self.zone_of_existing(parent_of(name)).await.ok()?;
+        let zone = self.zone_above(name).await.ok()?;
         for server in self.name_servers_of_zone(zone).await.ok()? {
             for address in server.addresses {
                 if let Ok(response) = exchange::ask(address, name, record_type).await
@@ -197,6 +195,12 @@ impl Resolver {
         }
         Err(last_error)
     }
+}
+
+/// True if the response to a query for the SOA record of `name` shows that a zone starts there.
+fn is_apex(name: &str, response: &Response) -> bool {
+    let mut records = response.records_of(name);
+    records.any(|data| *data == RecordData::Soa)
 }
 
 fn parent_of(name: &str) -> &str {
@@ -247,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_name_servers_are_those_of_the_innermost_zone_from_a_resolver_that_works() {
+    async fn a_resolver_that_works_supplies_the_name_servers_of_the_innermost_zone() {
         let refusing = MockServer::start(&[]).await;
         let server = MockServer::start(&[
             "a.test SOA",
@@ -266,7 +270,10 @@ mod tests {
             .collect();
         assert_eq!(found, ["inner.a.test [127.0.0.9:53]"]);
         let error = resolver.zone("c.b.test").await.unwrap_err();
-        assert!(matches!(error, DnsError::NoZone(_)), "{error}");
+        assert!(
+            matches!(&error, DnsError::NoZone(name) if name == "c.b.test"),
+            "{error}"
+        );
     }
 
     #[tokio::test]

@@ -56,7 +56,7 @@ async fn update_at(
 ) -> Result<(), DnsError> {
     let zone = match zone {
         Some(zone) => zone.to_owned(),
-        None => Resolver::new(&[server])?.zone(change.name).await?,
+        None => served_zone(server, change.name).await?,
     };
     let unsigned = message::update(exchange::new_id(), &zone, change)?;
     let request = SignedRequest::new(unsigned, key, now_s());
@@ -74,6 +74,18 @@ async fn update_at(
     }
 }
 
+/// Asks `server` which of its zones contains `name`.
+async fn served_zone(server: SocketAddr, name: &str) -> Result<String, DnsError> {
+    match Resolver::new(&[server])?.zone(name).await {
+        // These errors advise setting `resolvers`, which has no effect on an update.
+        Err(DnsError::NoZone(_) | DnsError::Lookup { .. }) => Err(DnsError::ZoneNotServed {
+            server,
+            name: name.to_owned(),
+        }),
+        outcome => outcome,
+    }
+}
+
 fn refusal_reason(response: &Response) -> &'static str {
     let signature_error = response.signature.as_ref().map(|signature| signature.error);
     match (signature_error, response.code) {
@@ -82,6 +94,7 @@ fn refusal_reason(response: &Response) -> &'static str {
         (Some(BAD_TIME), _) => "the clocks differ by more than five minutes (BADTIME)",
         (_, Code::REFUSED) => "its policy does not let the key change this record (REFUSED)",
         (_, Code::NOT_AUTHORITATIVE) => "it is not the primary server of the zone (NOTAUTH)",
+        (_, Code::NOT_IN_ZONE) => "the record is outside it, so correct the setting zone (NOTZONE)",
         (_, code) => code.name(),
     }
 }
@@ -94,9 +107,8 @@ mod tests {
     use crate::mock_server::MockServer;
     use crate::tsig_key::tests::settings;
 
-    #[tokio::test]
-    async fn a_success_without_a_signature_is_not_believed() {
-        let server = MockServer::start(&["a.test SOA"]).await;
+    async fn failure_at(zone_lines: &[&str]) -> DnsError {
+        let server = MockServer::start(zone_lines).await;
         let key = TsigKey::parse("c2VjcmV0", &settings(Some("acme"))).unwrap();
         let change = TxtChange {
             action: TxtAction::Add,
@@ -104,6 +116,23 @@ mod tests {
             value: "ours",
         };
         let outcome = update_at(server.address, None, &key, change).await;
-        assert!(matches!(outcome, Err(DnsError::UnsignedResponse(_))));
+        outcome.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn a_success_without_a_signature_is_not_believed() {
+        let error = failure_at(&["a.test SOA"]).await;
+        assert!(matches!(error, DnsError::UnsignedResponse(_)));
+        assert!(error.to_string().contains("set server to"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_server_without_the_zone_is_blamed_instead_of_the_resolvers() {
+        let refusing: &[&str] = &[];
+        for zone_lines in [&["b.test SOA"], refusing] {
+            let message = failure_at(zone_lines).await.to_string();
+            let expected = "which zone contains c.a.test: set server";
+            assert!(message.contains(expected), "{message}");
+        }
     }
 }

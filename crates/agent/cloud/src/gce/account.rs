@@ -140,8 +140,8 @@ impl Account {
         })
     }
 
-    /// Returns the project that the credentials belong to: the one in the key file, or else that of
-    /// this instance.
+    /// Returns the project that the credentials belong to: the project in the key file, or else
+    /// this instance's project.
     pub async fn own_project(&self, environment: &Environment) -> Result<String, CloudError> {
         if let Some(project) = &self.project_id {
             return Ok(project.clone());
