@@ -237,7 +237,10 @@ impl Credentials {
     }
 
     /// Returns the configured root certificates, or the system's if none are configured.
-    fn trusted_roots(&self) -> Result<RootCertStore, TlsError> {
+    ///
+    /// # Errors
+    /// The system's roots are needed, but cannot be read.
+    pub fn trusted_roots(&self) -> Result<RootCertStore, TlsError> {
         match &self.roots {
             Some(roots) => Ok(roots.clone()),
             None => system_roots::load(),

@@ -24,8 +24,10 @@ pub(crate) struct Config {
     /// The URL of the CA's ACME directory.
     pub directory: String,
     pub email: Option<String>,
-    /// The root certificates with which the CA's own HTTPS certificate is verified.
+    /// The root certificates that verify the CA's own HTTPS certificate, and imported certificates.
     pub trusted: Arc<Credentials>,
+    /// The path of `ca_file` if that file contains no certificate, so that no CA is trusted.
+    pub empty_ca_file: Option<String>,
     /// The key that binds the ACME account to an existing account at the CA.
     pub external_account: Option<ExternalAccountKey>,
     /// The challenge types that may be used, with the preferred one first. The list is never empty.
@@ -72,6 +74,13 @@ impl Config {
             ..TlsFiles::default()
         })
         .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
+        let trusts_no_ca = || trusted.trusted_roots().is_ok_and(|roots| roots.is_empty());
+        let empty_ca_file = acme.ca_file.clone().filter(|_| trusts_no_ca());
+        let traefik_file = acme
+            .traefik_file
+            .as_ref()
+            .map(|path| read_traefik_file(path, &acme.directory, &trusted))
+            .transpose()?;
         let http_listeners = settings
             .listeners
             .iter()
@@ -80,6 +89,7 @@ impl Config {
             directory: acme.directory.clone(),
             email: acme.email.clone(),
             trusted: Arc::new(trusted),
+            empty_ca_file,
             external_account: acme
                 .external_account
                 .as_ref()
@@ -88,11 +98,7 @@ impl Config {
             challenges: challenges(acme.challenge, &settings.listeners)?,
             dns: acme.dns.clone(),
             wildcards: acme.wildcards.clone(),
-            traefik_file: acme
-                .traefik_file
-                .as_ref()
-                .map(|path| read_traefik_file(path, &acme.directory))
-                .transpose()?,
+            traefik_file,
             ports: http_listeners
                 .map(|listener| listener.address.port())
                 .collect_set(),
@@ -139,11 +145,19 @@ fn challenges(
     }
 }
 
-fn read_traefik_file(path: &str, directory: &str) -> Result<TraefikFile, AcmeError> {
+fn read_traefik_file(
+    path: &str,
+    directory: &str,
+    trusted: &Credentials,
+) -> Result<TraefikFile, AcmeError> {
     let key = "import_traefik_file";
     let text = read_text(path.as_ref())
         .map_err(|error| invalid(key, format!("cannot be used: {error}")))?;
-    TraefikFile::parse(&text, directory, now_s()).map_err(|error| invalid(key, error.to_string()))
+    let roots = trusted
+        .trusted_roots()
+        .map_err(|error| invalid(key, format!("cannot be verified: {error}")))?;
+    TraefikFile::parse(&text, directory, &roots, now_s())
+        .map_err(|error| invalid(key, error.to_string()))
 }
 
 fn read_account(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeError> {
@@ -182,6 +196,7 @@ mod tests {
                 directory: "https://ca.test/".to_owned(),
                 email: None,
                 trusted: Arc::new(Credentials::load(&TlsFiles::default()).unwrap()),
+                empty_ca_file: None,
                 external_account: None,
                 challenges: vec![ChallengeKind::Http01],
                 dns: Vec::new(),

@@ -74,6 +74,14 @@ impl Acme {
         let Some(config) = Config::read(settings)? else {
             return Ok(None);
         };
+        // This is not an error, because the balancer can still serve the certificates that it has.
+        if let Some(file) = &config.empty_ca_file {
+            tracing::warn!(
+                file,
+                "acme.ca_file contains no certificate in PEM form, so every order will fail: add \
+                 the CA's root certificate and reload, or remove the setting"
+            );
+        }
         store.begin_loading();
         let shared = Arc::new(Shared::start(config, store, cluster, dns_solver));
         traefik_import::serve(&shared);

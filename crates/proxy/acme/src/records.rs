@@ -183,7 +183,7 @@ pub(crate) struct OrderSecret {
 
 /// Returns the host and the port of a URL of the form `https://user:password@host:port/path`, where
 /// the user and the port are optional.
-pub(crate) fn url_host(url: &str) -> &str {
+fn url_host(url: &str) -> &str {
     let authority = url.split('/').nth(2).unwrap_or_default();
     authority.rsplit('@').next().unwrap_or_default()
 }

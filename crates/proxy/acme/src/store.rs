@@ -175,7 +175,8 @@ impl Issuer for Store {
 pub(crate) struct HeldCertificate {
     pub certificate: Certificate,
     pub secret: CertificateSecret,
-    /// The ACME directory URL of the CA that has issued the certificate.
+    /// The ACME directory URL of the CA from which the certificate was ordered, or that renews it
+    /// after an import.
     pub directory: String,
 }
 
@@ -223,9 +224,9 @@ impl Certificate {
     }
 }
 
-/// Adds the certificates `found`, which come from the configured CA, to those `in_use`. If both
-/// have a certificate for a host name, the found one wins if it is newer, or if the one in use
-/// comes from a previously configured CA.
+/// Adds the certificates in `found`, which belong to the configured CA, to `in_use`. A found
+/// certificate replaces the one in use if it is newer, or if the one in use comes from a previously
+/// configured CA.
 pub(crate) fn add_newer(in_use: &mut Certificates, found: &Certificates) {
     for (name, candidate) in found {
         let of_same_ca = in_use

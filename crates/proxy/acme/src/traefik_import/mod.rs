@@ -12,15 +12,15 @@ use tokio::time::sleep;
 
 pub(crate) use self::file::TraefikFile;
 use crate::error::AcmeError;
-use crate::kv_storage::Consistency;
+use crate::kv_storage::{Consistency, RETRY_PAUSE};
 use crate::loader;
 use crate::records::Versioned;
 use crate::renewal_schedule::NameRecord;
 use crate::shared::Shared;
 use crate::store::add_newer;
 
-/// The pause between attempts to store a certificate.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The pause after a conflict. It is short, because a conflict normally means that another task has
+/// just stored the same certificate.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the imported certificates. Call this before any certificate can be ordered.
@@ -36,7 +36,8 @@ pub(crate) fn serve(shared: &Shared) {
         .change_certificates(&|in_use| add_newer(in_use, &file.certificates));
 }
 
-/// Stores the imported certificates in the cluster. Returns once all of them are there.
+/// Stores the imported certificates in the cluster. Returns once all of them are there, and keeps
+/// trying until then.
 pub(crate) async fn store_all(shared: Arc<Shared>) {
     let Some(file) = &shared.config.traefik_file else {
         return;
@@ -53,15 +54,14 @@ pub(crate) async fn store_all(shared: Arc<Shared>) {
             if needs_operator && !has_warned {
                 tracing::warn!(%error, "cannot store the imported certificates; trying again");
                 has_warned = true;
-            }
-            // A conflict normally means that another task has just stored the same certificate.
-            let is_conflict = matches!(error, AcmeError::Conflict(_));
-            sleep(if is_conflict {
-                CONFLICT_PAUSE
             } else {
-                RETRY_PAUSE
-            })
-            .await;
+                tracing::debug!(name, %error, "cannot store an imported certificate; trying again");
+            }
+            let pause = match error {
+                AcmeError::Conflict(_) => CONFLICT_PAUSE,
+                _ => RETRY_PAUSE,
+            };
+            sleep(pause).await;
         }
     }
     tracing::info!(

@@ -7,8 +7,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "Wildcard certificates to order, such as `[\"*.example.org\"]`. Each needs a `dns` block \
            for its domain. The hosts that a wildcard covers get no certificates of their own.";
     "load_balancer.acme.import_traefik_file" "string" "none"
-        : "The `acme.json` of Traefik 2 or 3. The load balancer takes over its certificates from \
-           the CA at `directory`, and renews them when they are due. It never changes the file.";
+        : "The `acme.json` of Traefik 2 or 3. The load balancer takes over the certificates that \
+           it trusts, and renews them when they are due. It never changes the file.";
     "load_balancer.acme.dns" "list of blocks" "none"
         : "Proves control of some domains with a TXT record (the DNS-01 challenge). Use it for \
            wildcards, and for hosts that the CA cannot reach. Repeat the block for each provider.";

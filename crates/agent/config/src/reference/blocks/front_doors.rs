@@ -76,7 +76,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
         : "The URL of the CA's ACME directory. Set it to use a staging environment or your own \
            CA.";
     "load_balancer.acme.ca_file" "string" "the system's CAs"
-        : "A PEM file with the CA certificates that verify the connection to the ACME server.";
+        : "A PEM file with the CA certificates that verify the connection to the ACME server, and \
+           the certificates in `import_traefik_file`.";
     "load_balancer.acme.challenge" "string" "either"
         : "How to prove control of a host: `\"http-01\"` or `\"tls-alpn-01\"`. By default, the \
            load balancer switches between them after a failure. Set it if only port 80 or only \
