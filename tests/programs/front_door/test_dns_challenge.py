@@ -4,6 +4,7 @@ import json
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 from authority import Pebble
@@ -259,6 +260,49 @@ def test_a_certificate_does_not_wait_for_the_removal_of_its_record(
     assert bind.values() != set()
     gate.touch()
     wait_for_cleanup(agent, bind)
+
+
+def test_a_record_that_a_program_adds_after_its_balancer_was_killed_is_removed(
+    sandbox: Sandbox, agent: Agent, bind: Bind, pebble: Pebble
+) -> None:
+    started, gate = sandbox.directory / "started", sandbox.directory / "may-add"
+    wait = f"touch {started}; until [ -e {gate} ]; do sleep 0.1; done"
+    # The program would die if it wrote to the pipe of the killed balancer.
+    script = f'if [ "$1" = present ]; then {wait}; fi; exec "$0" "$@" > /dev/null'
+    block = dns_block("exec", command=["sh", "-c", script, str(write_hook(sandbox, bind))])
+    sandbox.callback(gate.touch)
+    start(agent, pebble, SECOND, dns=[block])
+    orderer = start(agent, pebble, FIRST, dns=[block], wildcards=[WILDCARD])
+    eventually(started.exists, "the program to start")
+    orderer.process.kill()
+
+    (key,) = keys(agent, "/dns-records/")
+
+    def listed() -> dict[str, Any]:
+        return json.loads(agent.run("kv", "get", key).stdout)
+
+    retry_ms = eventually(lambda: listed()["RetryMs"], "the first removal")
+    gate.touch()
+    eventually(bind.values, "the late record")
+    assert 0 < retry_ms / 1000 - time.time() < 150
+    # Skip the rest of the program's time limit.
+    agent.run("kv", "put", key, json.dumps(listed() | {"RetryMs": 1, "ProgramEndMs": 1}))
+    wait_for_cleanup(agent, bind)
+
+
+def test_a_warning_names_the_record_of_a_dns_block_that_was_removed(
+    sandbox: Sandbox, agent: Agent, bind: Bind, pebble: Pebble
+) -> None:
+    secondary = Secondary(sandbox, bind, is_behind=True)
+    orderer = start(agent, pebble, FIRST, dns=[bind.block()], wildcards=[WILDCARD])
+    eventually(lambda: secondary.denials, "the balancer to wait for its record")
+    orderer.process.stop()
+    (value,), (key,) = bind.values(), keys(agent, "/dns-records/")
+
+    log = start(agent, pebble, FIRST).process.log
+    eventually(lambda: "no dns block covers" in log(), "the warning")
+    (warning,) = [line for line in log().splitlines() if "no dns block covers" in line]
+    assert all(part in warning for part in ("WARN", CHALLENGE, value, key)), warning
 
 
 def test_a_typo_in_the_token_file_stops_no_order(

@@ -92,6 +92,9 @@ impl Acme {
         }
         tasks.spawn(boxed(follower::run(shared.clone())));
         tasks.spawn(boxed(loader::run(shared.clone())));
+        tasks.spawn(boxed(dns::records::warn_about_records_without_provider(
+            shared.clone(),
+        )));
         tasks.spawn(boxed(orders::run(shared.clone())));
         tasks.spawn(boxed(status::keep_reporting(shared.clone())));
         Ok(Some(Acme { shared, tasks }))

@@ -4,10 +4,12 @@
 //! killed leaves no record that the others do not know. Records are published and removed only
 //! under the lock on the host name's order, so no balancer removes a record that an order needs.
 
+use std::sync::Arc;
+
 use tribune_api::txn::TxnOp;
 use tribune_base::clock::wall_ms;
 use tribune_client::txn;
-use tribune_routes::settings::DnsSettings;
+use tribune_routes::settings::{DnsProvider, DnsSettings};
 
 use crate::dns::solver::{DnsFailure, TxtRecord};
 use crate::error::AcmeError;
@@ -61,20 +63,33 @@ impl<'a> DnsRecords<'a> {
         if let Some(dropped) = published.add(record.clone()) {
             self.warn_about_abandoned(&dropped);
         }
-        self.commit(txn::set(self.key(), to_json(&published)))
-            .await?;
+        // A program keeps running if this balancer is killed. The list warns the successor of that
+        // until the program has returned.
+        let runs_program = matches!(self.settings.provider, DnsProvider::Program(_));
+        if runs_program {
+            self.save(&published.with_running_program(wall_ms()))
+                .await?;
+        } else {
+            self.save(&published).await?;
+        }
         tracing::info!(
             name = self.name,
             record = record.name,
             "publishing a TXT record for the CA"
         );
-        Ok(solver.publish(self.settings, &record).await?)
+        let outcome = solver.publish(self.settings, &record).await;
+        if runs_program {
+            self.save(&published).await?;
+        }
+        Ok(outcome?)
     }
 
-    /// Removes all listed records. Those that the provider does not remove stay listed for another
-    /// attempt. The caller must hold the lock.
+    /// Removes all listed records. A record stays listed for another attempt if the provider does
+    /// not remove it, or if a killed balancer's program may still add it. The caller must hold the
+    /// lock.
     pub async fn remove_all(&self) -> Result<(), AcmeError> {
         let mut published = self.read().await?;
+        let started_ms = wall_ms();
         let mut remaining = Vec::new();
         for record in &published.records {
             if let Err(error) = self.shared.dns_solver.remove(self.settings, record).await {
@@ -85,11 +100,14 @@ impl<'a> DnsRecords<'a> {
                 remaining.push(record.clone());
             }
         }
-        published.records = remaining;
+        if published.await_program(started_ms) {
+            return self.save(&published).await;
+        }
 
+        published.records = remaining;
         let will_retry = !published.records.is_empty() && published.postpone(wall_ms());
         if will_retry {
-            return self.commit(txn::set(self.key(), to_json(&published))).await;
+            return self.save(&published).await;
         }
         for record in &published.records {
             self.warn_about_abandoned(record);
@@ -118,6 +136,10 @@ impl<'a> DnsRecords<'a> {
         Ok(published)
     }
 
+    async fn save(&self, published: &PublishedRecords) -> Result<(), AcmeError> {
+        self.commit(txn::set(self.key(), to_json(published))).await
+    }
+
     /// Commits `op` only if this balancer still holds the lock.
     async fn commit(&self, op: TxnOp) -> Result<(), AcmeError> {
         let lock_key = self.shared.config.keys.order(self.name);
@@ -136,5 +158,27 @@ impl<'a> DnsRecords<'a> {
             value = record.value,
             "giving up on removing a TXT record: if it exists, delete it at your DNS provider"
         );
+    }
+}
+
+/// Warns about each listed record that no `dns` block of this balancer covers. Removing a block
+/// restarts the ACME client, so it is enough to look once, at the first snapshot.
+pub(crate) async fn warn_about_records_without_provider(shared: Arc<Shared>) {
+    let mut snapshots = shared.snapshot.subscribe();
+    drop(snapshots.wait_for(Option::is_some).await);
+    let snapshot = snapshots.borrow().clone().unwrap_or_default();
+    for (name, published) in &snapshot.dns_records {
+        if DnsSettings::find(&shared.config.dns, name).is_some() {
+            continue;
+        }
+        for record in &published.value.records {
+            tracing::warn!(
+                record = record.name,
+                value = record.value,
+                key = shared.config.keys.dns_records(name),
+                "cannot remove a TXT record, because no dns block covers its host: unless another \
+                 balancer has such a block, delete the record at your DNS provider, and this key"
+            );
+        }
     }
 }

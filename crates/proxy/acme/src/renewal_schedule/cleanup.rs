@@ -1,6 +1,8 @@
 //! Decides when the TXT records that an order has left behind are removed, and when to give up.
 
 use serde::{Deserialize, Serialize};
+use tribune_base::clock::whole_ms;
+use tribune_routes::settings::ProgramSettings;
 
 use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::dns::solver::TxtRecord;
@@ -21,6 +23,8 @@ const PAUSE_MS_MAX: u64 = 6 * HOUR_MS;
 /// Limits the records that are remembered for one host name. There is more than one only while the
 /// provider adds records but does not remove them.
 const RECORDS_MAX: usize = 8;
+/// Extends the time limit of a program, to allow for a late start and for clocks that differ.
+const PROGRAM_MARGIN_MS: u64 = 30 * SECOND_MS;
 
 /// The TXT records that may exist at the DNS provider because of the orders for one host name. A
 /// record is listed before it is published, and stays listed until it has been removed.
@@ -32,6 +36,9 @@ pub(crate) struct PublishedRecords {
     failures: usize,
     /// When the pause after the last failure ends, in milliseconds since 1970.
     retry_ms: u64,
+    /// Until this time, in milliseconds since 1970, a program that a killed balancer has started
+    /// may still add one of the records.
+    program_end_ms: u64,
 }
 
 impl PublishedRecords {
@@ -46,6 +53,25 @@ impl PublishedRecords {
         (self.records.len() > RECORDS_MAX).then(|| self.records.remove(0))
     }
 
+    /// Returns the list as it must be stored while the operator's program adds a record.
+    pub fn with_running_program(&self, now_ms: u64) -> PublishedRecords {
+        PublishedRecords {
+            program_end_ms: now_ms + whole_ms(ProgramSettings::TIME_MAX) + PROGRAM_MARGIN_MS,
+            ..self.clone()
+        }
+    }
+
+    /// Schedules another removal, and returns true, if a program may add a record after the removal
+    /// that began at `started_ms`.
+    pub fn await_program(&mut self, started_ms: u64) -> bool {
+        let may_be_running =
+            started_ms < self.program_end_ms && is_plausible(self.program_end_ms, started_ms);
+        if may_be_running {
+            self.retry_ms = self.program_end_ms;
+        }
+        may_be_running
+    }
+
     /// Notes that some records could not be removed. Returns false if it is time to give up.
     pub fn postpone(&mut self, now_ms: u64) -> bool {
         let Some(pause_ms) = PAUSES_MS.get(self.failures) else {
@@ -56,15 +82,19 @@ impl PublishedRecords {
         true
     }
 
-    /// Returns when to remove the records. A time that is further away than any pause comes from a
-    /// wrong clock, and is ignored.
+    /// Returns when to remove the records.
     pub fn due_ms(&self, now_ms: u64) -> u64 {
-        if self.retry_ms > now_ms + 2 * PAUSE_MS_MAX {
-            now_ms
-        } else {
+        if is_plausible(self.retry_ms, now_ms) {
             self.retry_ms
+        } else {
+            now_ms
         }
     }
+}
+
+/// False for a time that is further away than any pause, and must come from a wrong clock.
+fn is_plausible(time_ms: u64, now_ms: u64) -> bool {
+    time_ms <= now_ms + 2 * PAUSE_MS_MAX
 }
 
 #[cfg(test)]
@@ -87,6 +117,23 @@ mod tests {
         }
         assert_eq!(now_ms / HOUR_MS, 25);
         assert_eq!(published.due_ms(5), 5, "the clock was far ahead");
+    }
+
+    #[test]
+    fn the_record_of_an_interrupted_program_is_removed_again_after_its_time_limit() {
+        let start_ms = 100 * HOUR_MS;
+        let mut published = PublishedRecords::default();
+        published.add(record(0));
+        assert!(!published.await_program(start_ms), "no program is running");
+
+        let mut interrupted = published.with_running_program(start_ms);
+        // A successor that continues the order does not forget the earlier program.
+        interrupted.add(record(0));
+        assert!(interrupted.await_program(start_ms + MINUTE_MS));
+        let due_ms = interrupted.due_ms(start_ms + MINUTE_MS);
+        assert!(due_ms > start_ms + whole_ms(ProgramSettings::TIME_MAX));
+        assert!(!interrupted.await_program(due_ms));
+        assert!(!interrupted.await_program(5), "the clock was far ahead");
     }
 
     #[test]
