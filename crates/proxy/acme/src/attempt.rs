@@ -126,8 +126,8 @@ pub(crate) async fn run(
             "it has not completed the order in time".to_owned(),
         )),
     };
-    // A new certificate must not wait for the DNS provider. Its records stay listed, like those
-    // that cannot be removed now, and a later step removes them.
+    // Remove the TXT records now only after a failure, because a new certificate must not wait for
+    // the DNS provider. A later step removes every record that is still listed.
     if outcome.is_err()
         && let Some(records) = &attempt.dns_records
         && let Err(error) = records.remove_all().await

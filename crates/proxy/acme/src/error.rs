@@ -50,13 +50,20 @@ pub enum AcmeError {
     DnsValidation(String),
     /// The TXT record was not published, so the CA has not been asked to validate the name.
     #[error("cannot publish the TXT record for the CA: {0}")]
-    Dns(#[from] DnsFailure),
+    Dns(DnsFailure),
     #[error("the balancers have placed as many orders as the CA allows for now")]
     OrderLimit,
     #[error("the balancers have reached acme.max_new_certificates for this week")]
     NameLimit,
     #[error("the CA has asked all clients to wait")]
     Paused,
+}
+
+// `#[from]` would also expose the failure as the source, and a chain of errors would show it twice.
+impl From<DnsFailure> for AcmeError {
+    fn from(failure: DnsFailure) -> AcmeError {
+        AcmeError::Dns(failure)
+    }
 }
 
 impl AcmeError {
@@ -68,5 +75,19 @@ impl AcmeError {
     /// True if the CA has decided against the order, as opposed to not having decided.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Self::Refusal(_)) || self.is_failed_validation()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error as _;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_that_is_part_of_the_message_is_not_also_the_source() {
+        let error = AcmeError::from(DnsFailure("refused".to_owned()));
+        assert!(error.to_string().ends_with(": refused"));
+        assert!(error.source().is_none());
     }
 }

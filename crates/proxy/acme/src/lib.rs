@@ -113,7 +113,7 @@ impl Acme {
         self.shared.config.has_current_files()
     }
 
-    /// Sets the hosts and wildcards that need a certificate, besides those in `acme.wildcards`. No
+    /// Sets the hosts and wildcards that need a certificate, in addition to `acme.wildcards`. No
     /// certificate is ordered for a host that a certificate file or a wildcard covers. Before the
     /// first call, nothing is ordered, and nothing is removed from the store.
     pub fn set_names(&self, mut names: BTreeSet<String>) {

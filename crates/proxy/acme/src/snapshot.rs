@@ -1,7 +1,7 @@
 //! Decodes the KV keys in `state/`, through which load balancers coordinate their certificate
 //! orders.
 //!
-//! The keys in `orders/` and `balancers/` count only while a session holds them, so those of a
+//! The keys in `orders/` and `balancers/` count only while a session holds them, so the keys of a
 //! balancer that has stopped are ignored.
 
 use tribune_api::kv::KvPair;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, Challenge, ChallengeStatus, ChallengeType,
-    Error, Identifier, NewOrder, Order, OrderStatus,
+    Account, AuthorizationHandle, AuthorizationStatus, Authorizations, CertificateIdentifier,
+    Challenge, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::{Instant, sleep};
@@ -131,13 +131,10 @@ pub(crate) async fn challenge(
         return Ok(None);
     }
     let mut authorizations = order.authorizations();
-    let Some(authorization) = authorizations.next().await else {
+    let Some(mut authorization) = pending_authorization(&mut authorizations, transport).await?
+    else {
         return Ok(None);
     };
-    let mut authorization = authorization.map_err(|error| transport.explain(error))?;
-    if authorization.status != AuthorizationStatus::Pending {
-        return Ok(None);
-    }
 
     let no_offer =
         || AcmeError::Refusal("it offers no challenge that a listener answers".to_owned());
@@ -163,17 +160,24 @@ pub(crate) async fn dns_value(
         return Ok(None);
     }
     let mut authorizations = order.authorizations();
-    let Some(authorization) = authorizations.next().await else {
+    let Some(mut authorization) = pending_authorization(&mut authorizations, transport).await?
+    else {
         return Ok(None);
     };
-    let mut authorization = authorization.map_err(|error| transport.explain(error))?;
-    if authorization.status != AuthorizationStatus::Pending {
-        return Ok(None);
-    }
     let Some(challenge) = authorization.challenge(ChallengeType::Dns01) else {
         return Err(AcmeError::Refusal("it does not offer dns-01".to_owned()));
     };
     Ok(Some(challenge.key_authorization().dns_value()))
+}
+
+/// Fetches the only authorization of an order. Returns `None` unless it still needs a validation.
+async fn pending_authorization<'a>(
+    authorizations: &'a mut Authorizations<'_>,
+    transport: &Transport,
+) -> Result<Option<AuthorizationHandle<'a>>, AcmeError> {
+    let fetched = authorizations.next().await.transpose();
+    let authorization = fetched.map_err(|error| transport.explain(error))?;
+    Ok(authorization.filter(|authorization| authorization.status == AuthorizationStatus::Pending))
 }
 
 /// Returns the first of `kinds` that the CA is already validating without an error, or else the
@@ -199,7 +203,7 @@ pub(crate) async fn request_validation(
     method: Method,
 ) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
-    // The function `challenge` or `dns_value` has already fetched the order's authorization, and
+    // The function `pending_authorization` has already fetched the order's authorization, and
     // `order` has cached it, so this sends no request to the CA. An error needs no handling here,
     // because that function would have reported it.
     let Some(Ok(mut authorization)) = authorizations.next().await else {

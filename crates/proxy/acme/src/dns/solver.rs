@@ -41,7 +41,7 @@ pub struct TxtRecord {
 }
 
 impl TxtRecord {
-    /// True if the record can be that of a challenge. A record from the KV store must pass this
+    /// True if the record could belong to a challenge. A record from the KV store must pass this
     /// test, because its strings become part of API requests and of a program's arguments.
     pub(crate) fn is_well_formed(&self) -> bool {
         let is_plain = |text: &str| {

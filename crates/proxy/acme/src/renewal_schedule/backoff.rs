@@ -138,8 +138,8 @@ impl NameRecord {
         };
         let pause_asked_by_ca_ms = attempt.retry_after_ms;
         let mut pause_ms = backoff_ms.max(pause_asked_by_ca_ms);
-        // A failed DNS-01 validation needs none of this. Ports and clients say nothing about a TXT
-        // record, so it is never retried early, and the pauses alone stay within the CA's limit.
+        // Only validations through a listener are tracked, because only they are retried early. For
+        // DNS-01, the pauses alone keep the failed validations within the CA's limit.
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
             // Pause at least until the CA's rate limit allows another validation. The subtraction
