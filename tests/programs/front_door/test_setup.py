@@ -54,7 +54,7 @@ def test_the_printed_commands_work_for_each_further_front_door(sandbox: Sandbox)
 
 
 def test_a_name_that_the_servers_would_refuse_is_refused_at_once(sandbox: Sandbox) -> None:
-    for node in ("Edge", "edge.example.test", "e" * 120):
+    for node in ("edge/1", "edge 1", "e" * 120):
         flags = ("-servers=127.0.0.2", "-out=cluster", f"-front-door={node}")
         result = sandbox.run(tribune_binary(), "setup", *flags, check=False)
         assert result.returncode != 0
@@ -64,11 +64,12 @@ def test_a_name_that_the_servers_would_refuse_is_refused_at_once(sandbox: Sandbo
 def test_a_separate_balancer_with_the_token_answers_why_url_and_reports_its_deletion(
     sandbox: Sandbox,
 ) -> None:
-    server = start_cluster(sandbox, "-front-door=edge")
+    node = "Edge.example.test"
+    server = start_cluster(sandbox, f"-front-door={node}")
     api = Api(token=server.api.token)
-    client = Agent(sandbox, "edge", api, f"-config-dir={OUT}/clients", "-node=edge")
+    client = Agent(sandbox, "edge", api, f"-config-dir={OUT}/clients", f"-node={node}")
     register(server, HOST)
-    secret = secret_of(sandbox, "edge")
+    secret = secret_of(sandbox, node)
     block = {"listen": f"{FIRST}:443", "routes_from_tags": True}
     run(client, FIRST, block, f"-token-file={sandbox.write('lb.token', secret)}")
 

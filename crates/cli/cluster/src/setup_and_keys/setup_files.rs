@@ -220,13 +220,13 @@ acl {{
                 "Name": front_door.policy_name(),
                 "Description": "Reads routes and orders certificates",
                 "Rules": front_door.rules(),
+                "Datacenters": [self.datacenter],
             }));
             tokens.push(json!({
                 "AccessorID": Uuid::new_v4(),
                 "SecretID": secret,
                 "Description": front_door.token_description(),
                 "Policies": [{ "ID": policy }],
-                "NodeIdentities": [{ "NodeName": node, "Datacenter": self.datacenter }],
             }));
         }
         let rows = json!({ "Policies": policies, "Tokens": tokens });

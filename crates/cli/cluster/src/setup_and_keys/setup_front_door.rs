@@ -9,10 +9,11 @@ use std::path::Path;
 
 use tribune_cli_base::output::shell_word;
 use tribune_cli_base::{Failure, Parsed};
-use tribune_state::acl::{AclKind, is_identity_name, is_name};
+use tribune_state::acl::{AclKind, is_name};
 use uuid::Uuid;
 
 use super::setup_files::ClusterPlan;
+use super::tls::is_dns_name;
 
 /// The front doors that `-front-door` names in one run of `setup`.
 #[derive(Default)]
@@ -112,14 +113,18 @@ pub(super) struct FrontDoor {
 impl FrontDoor {
     /// The name includes the datacenter, because all datacenters share their policies.
     pub fn policy_name(&self) -> String {
-        format!("tribune-front-door-{}/{}", self.datacenter, self.node)
+        // A node's name may contain dots, but a policy's name may not.
+        let node = self.node.replace('.', "_");
+        format!("tribune-front-door-{}/{node}", self.datacenter)
     }
 
-    /// Returns what the front door needs in addition to the node identity of its agent.
+    /// Returns what the front door and its agent need. A node identity cannot replace the rule for
+    /// the node, because it does not accept a name such as `edge1.example.org`.
     pub fn rules(&self) -> String {
         let node = &self.node;
         format!(
-            r#"service_prefix "" {{ policy = "read" }}
+            r#"node "{node}" {{ policy = "write" }}
+service_prefix "" {{ policy = "read" }}
 node_prefix "" {{ policy = "read" }}
 # The token is also the agent's token for DNS, which looks up prepared queries.
 query_prefix "" {{ policy = "read" }}
@@ -136,14 +141,14 @@ agent "{node}" {{ policy = "read" }}
         format!("Front door on {}", self.node)
     }
 
-    /// Checks that the servers will accept the node's name in the token and in the policy.
+    /// Checks that the servers will accept the node's name as a part of the policy's name.
     fn check_name(&self) -> Result<(), Failure> {
-        if is_identity_name(&self.node) && is_name(AclKind::Policy, &self.policy_name()) {
+        if is_dns_name(&self.node) && is_name(AclKind::Policy, &self.policy_name()) {
             return Ok(());
         }
         Err(Failure::text(format!(
             "-front-door: a token cannot be made for {:?}: use a short node name with only \
-             lower-case letters, digits, - and _, such as edge1",
+             letters, digits, dots, - and _, such as edge1",
             self.node
         )))
     }
@@ -152,18 +157,19 @@ agent "{node}" {{ policy = "read" }}
     /// directory.
     fn commands(&self, program: &str, out: &Path) -> [String; 2] {
         let FrontDoor {
-            node,
-            datacenter,
-            secret,
+            datacenter, secret, ..
         } = self;
         let policy = self.policy_name();
         let rules_file = shell_word(&out.join(self.policy_file()).to_string_lossy());
         let description = shell_word(&self.token_description());
         [
-            format!("{program} acl policy create -name={policy} -rules=@{rules_file}"),
             format!(
-                "{program} acl token create -description={description} \
-                 -node-identity={node}:{datacenter} -policy-name={policy} -secret={secret}"
+                "{program} acl policy create -name={policy} -valid-datacenter={datacenter} \
+                 -rules=@{rules_file}"
+            ),
+            format!(
+                "{program} acl token create -description={description} -policy-name={policy} \
+                 -secret={secret}"
             ),
         ]
     }

@@ -36,7 +36,8 @@ pub const KEYS: &[BlockKey] = block_keys! {
            1,000 retries.";
     "load_balancer.max_requests" "integer" "`1024`"
         : "The maximum number of requests that one instance handles at a time. An instance at the \
-           limit receives no more. Open WebSockets do not count.";
+           limit receives no more. WebSockets and streams of server-sent events do not \
+           count.";
     "load_balancer.slow_start" "duration" "`\"0s\"`"
         : "The time over which a new instance ramps up to its full share of requests. Set it for \
            applications that need to warm up.";
