@@ -6,6 +6,7 @@ agent `edge`, or as `tribune lb` next to it. The service is registered with the 
 
 import os
 import re
+import shutil
 import signal
 import socket
 import sys
@@ -49,6 +50,7 @@ FRONT_DOOR = f"""load_balancer {{
   routes           = [{{ path = "/configured", service = "web" }}]
   drain_timeout    = "5m"
 }}"""
+SERVER_DIRECTORY = "cluster/server-127-0-0-2"
 CLIENT_FLAGS = ("-config-dir=cluster/clients", "-config-dir=cluster/front-door-edge", "-node=edge")
 
 
@@ -69,6 +71,15 @@ class Site:
     def revoke(self, token: Any) -> None:
         self.server.api.delete(f"/v1/acl/token/{token['AccessorID']}")
 
+    def rebuild_server(self) -> None:
+        """Replaces the server with an empty one, from the files that `setup` wrote."""
+        self.server.process.kill()
+        directory = self.sandbox.directory
+        shutil.rmtree(directory / SERVER_DIRECTORY)
+        shutil.copytree(directory / "unused-server", directory / SERVER_DIRECTORY)
+        self.server.process.start()
+        self.server.wait_until_ready()
+
     def start_lb(self, *flags: str) -> Process:
         common = ("-config-file=door.hcl", "-token-file=lb.token", "-data-dir=lb-data")
         status = f"-status-listen=127.0.0.1:{STATUS}"
@@ -85,8 +96,10 @@ def site(tmp_path: Path) -> Iterator[Site]:
         setup = ("setup", "-servers=127.0.0.2", "-front-door=edge", "-out=cluster")
         output = sandbox.run(tribune_binary(), *setup).stdout
         (token,) = re.findall(r"CONSUL_HTTP_TOKEN=(\S+)", output)
+        # A server deletes `first-tokens.json` once it has created those tokens.
+        shutil.copytree(sandbox.directory / SERVER_DIRECTORY, sandbox.directory / "unused-server")
         api = Api("127.0.0.2", token=token)
-        server = Agent(sandbox, "server", api, "-config-dir=cluster/server-127-0-0-2")
+        server = Agent(sandbox, "server", api, f"-config-dir={SERVER_DIRECTORY}")
         api.register("web", Instance(server, "web-1").port, Tags=TAGS)
         sandbox.write("door.hcl", FRONT_DOOR)
         yield Site(sandbox, server)
@@ -280,6 +293,33 @@ def test_saved_routes_replace_a_missing_agent_but_not_a_revoked_token(site):
     balancer.start()
     balancer.wait_until(lambda: is_listening(STATUS), "the status port")
     assert statuses() == [503] * len(PATHS)
+
+
+@pytest.mark.parametrize("is_in_agent", [True, False])
+def test_servers_are_rebuilt_and_restored_without_a_failed_request(site, is_in_agent):
+    # A service of the server itself would be lost with the server's data, even after the restore.
+    site.server.api.put("/v1/agent/service/deregister/web", None)
+    service = {"Service": "web", "Port": Instance(site.server, "web-1").port, "Tags": TAGS}
+    node = {"Node": "external", "Address": "127.0.0.1", "Service": service}
+    site.server.api.put("/v1/catalog/register", node)
+    if is_in_agent:
+        balancer = site.start_client("-config-file=door.hcl").process
+    else:
+        site.start_client()
+        site.new_token()
+        balancer = site.start_lb()
+    wait_until_healthy(balancer)
+    site.server.run("snapshot", "save", "backup.snap")
+
+    with Load(serve_all) as load:
+        site.rebuild_server()
+        wait_for_log(balancer, "because the servers have formed a new cluster")
+        load.wait_for_calls(100)
+        site.server.run("snapshot", "restore", "backup.snap")
+        wait_for_log(balancer, "takes all its routes from the catalog again")
+        load.wait_for_calls(100)
+    assert load.failures == []
+    wait_for_new_route(site, balancer, "new")
 
 
 def served(path: str, port: int = HTTP) -> str:

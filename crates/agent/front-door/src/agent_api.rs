@@ -25,6 +25,8 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The pause between two reads of the token file.
 const TOKEN_FILE_PAUSE: Duration = Duration::from_secs(1);
 
+const TOO_MANY_REQUESTS: u16 = 429;
+
 /// The chunks of a streamed HTTP response.
 pub type Parts = BoxStream<'static, Result<Bytes, Error>>;
 
@@ -89,7 +91,7 @@ pub(crate) enum Denial {
 }
 
 impl RemoteAgent {
-    /// `outcomes` are those of this process, which it reports through the agent.
+    /// This process reports its `outcomes` through the agent.
     pub fn new(client: Client, outcomes: Outcomes) -> RemoteAgent {
         RemoteAgent {
             token: Arc::new(CurrentToken::new(client)),
@@ -156,6 +158,11 @@ impl AgentApi for RemoteAgent {
 pub(crate) async fn has_new_token(api: &dyn AgentApi, seen: &watch::Receiver<AgentTokens>) -> bool {
     api.refresh_token().await;
     seen.has_changed().unwrap_or(false)
+}
+
+/// True if the agent was overloaded or could not reach a server, so that `answer` proves nothing.
+pub(crate) fn is_inconclusive(answer: &Fetched) -> bool {
+    answer.status >= 500 || answer.status == TOO_MANY_REQUESTS
 }
 
 impl Denial {

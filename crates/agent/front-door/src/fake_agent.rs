@@ -9,6 +9,7 @@ use tribune_state::acl::AgentTokens;
 
 use crate::Cluster;
 use crate::agent_api::{AgentApi, Parts};
+use crate::origin::CLUSTER_PATH;
 use crate::queries::QueryLimit;
 
 type Fetch = dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>> + Send + Sync;
@@ -18,6 +19,8 @@ pub struct FakeAgent {
     fetch: Box<Fetch>,
     stream: Box<Stream>,
     queries: QueryLimit,
+    /// The answer to the question which cluster the agent uses. By default, it has status 404.
+    pub current_cluster: watch::Sender<Fetched>,
 }
 
 impl FakeAgent {
@@ -31,6 +34,7 @@ impl FakeAgent {
             fetch: Box::new(move |target| fetch(target).boxed()),
             stream: Box::new(|_| Err(not_found())),
             queries: QueryLimit::default(),
+            current_cluster: watch::Sender::new(failed(404)),
         }
     }
 
@@ -48,6 +52,9 @@ impl FakeAgent {
 
 impl AgentApi for FakeAgent {
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
+        if target.starts_with(CLUSTER_PATH) {
+            return ready(Ok(self.current_cluster.borrow().clone())).boxed();
+        }
         (self.fetch)(target)
     }
 
@@ -84,6 +91,19 @@ pub fn found(index: u64, body: &serde_json::Value) -> Fetched {
         is_filtered: false,
         body: body.to_string().into(),
     }
+}
+
+pub fn failed(status: u16) -> Fetched {
+    Fetched {
+        status,
+        ..found(0, &serde_json::Value::Null)
+    }
+}
+
+/// Describes a cluster that keeps its data on disk, and has never been restored.
+pub fn cluster(id: &str) -> Fetched {
+    let description = serde_json::json!({ "ID": id, "Restored": false, "Temporary": false });
+    found(0, &description)
 }
 
 fn not_found() -> Error {

@@ -72,6 +72,11 @@ impl HealthInspector {
                             and may be outdated";
             found.delays.push(restored.to_owned());
         }
+        if let Some(doubt) = *self.progress.doubt.borrow() {
+            found.delays.push(format!(
+                "the routes of missing services are kept and may be outdated, because {doubt}"
+            ));
+        }
         let catalog_error = self.progress.problem.borrow().clone();
         if let Some(error) = &catalog_error {
             let text = format!("the balancer cannot follow the catalog: {error}");

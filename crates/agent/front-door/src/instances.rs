@@ -2,7 +2,7 @@
 //! query, and a `Follower` passes each answer to the load balancer, which is an `InstanceSink`.
 //!
 //! Invariant: the last known instances stay in use after any failure, unless the agent refuses to
-//! show them.
+//! show them. A new, empty cluster counts as a failure: see the module `origin`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,10 +15,15 @@ use tribune_outcomes::{Cause, Failure};
 use tribune_watch::{InstanceQuery, Runner, WatchPlan};
 
 use crate::agent_api::{AgentApi, Denial, PAUSE_MAX, has_new_token};
+pub use crate::origin::Origin;
+use crate::origin::{CurrentCluster, Doubt};
 use crate::queries::Queries;
 use crate::update_failures::{PERMISSION_DENIED, QueryOutcome, UpdateFailures, cause_of_request};
 
 const PAUSE_AFTER_BAD_ANSWER: Duration = Duration::from_secs(1);
+/// While instances keep changing, their origin is looked up at most this often. An agent takes
+/// longer than this to give up its cluster for another one.
+const ORIGIN_LOOKUP_PAUSE: Duration = Duration::from_secs(10);
 
 /// Receives the instances of a service, as the `health/service` endpoint returns them.
 pub trait InstanceSink: Sync {
@@ -34,6 +39,14 @@ pub trait InstanceSink: Sync {
     /// Makes the load balancer forget all instances of the service, because its ACL token may not
     /// read any of them. Returns false if the load balancer needs no more updates for this service.
     fn hide(&self) -> bool;
+
+    /// Returns the origin of the instances that the sink has saved before a restart.
+    fn saved_origin(&self) -> Origin {
+        Origin::default()
+    }
+
+    /// Saves the origin of the current instances, if the sink outlives a restart.
+    fn save_origin(&self, _origin: &Origin) {}
 }
 
 /// Why a balancer has no current instances.
@@ -45,6 +58,8 @@ enum Problem {
     Denied(Denial),
     /// The request has failed, or its answer cannot be decoded.
     Unavailable,
+    /// The agent shows no instance, but the cluster may have lost its data.
+    Doubt(Doubt),
 }
 
 /// Handles the agent's responses to repeated health queries for one service. It passes the
@@ -59,6 +74,13 @@ struct Follower<'a> {
     /// The current problem, remembered so that it is logged only once.
     problem: Option<Problem>,
     outcome: QueryOutcome<'a>,
+    /// The cluster from which `sink` has its instances.
+    origin: Origin,
+    /// When `origin` was last confirmed. Any problem resets this.
+    origin_confirmed_at: Option<Instant>,
+    /// True if the next read must not wait for a change. The agent may name its cluster by then, or
+    /// a restore may have ended a doubt, without any change to the instances.
+    must_read_again: bool,
 }
 
 impl InstanceSink for Instances {
@@ -115,6 +137,9 @@ pub async fn follow(
         target,
         problem: None,
         outcome: failures.add_query(),
+        origin: sink.saved_origin(),
+        origin_confirmed_at: None,
+        must_read_again: false,
     };
     let mut runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
     let mut token_changes = api.tokens();
@@ -142,24 +167,22 @@ pub async fn follow(
                 None => return,
             },
             Err(error) => {
-                let denial = Denial::of(&error);
-                follower.record_failure(cause_of_request(&error), &error);
-                follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
                 // `runner` normally returns an answer only if the data has changed. Make it return
                 // the next one in any case, so that the error gets cleared. `restart` would do that
                 // too, but would also reset the backoff between retries.
                 runner.forget_answer();
-                if denial.is_some() {
-                    let wants_updates = sink.hide();
-                    if !wants_updates {
-                        return;
-                    }
+                let wants_updates = follower.handle_error(&error).await;
+                if !wants_updates {
+                    return;
                 }
                 // After a failed read, `runner` already waits before it retries, so no further
                 // pause is needed here.
                 Duration::ZERO
             }
         };
+        if std::mem::take(&mut follower.must_read_again) {
+            runner.forget_answer();
+        }
         tokio::time::sleep(pause).await;
     }
 }
@@ -181,6 +204,10 @@ impl Follower<'_> {
             }
         };
         let decode_time = decode_start.elapsed();
+        let has_instances = !rows.is_empty();
+        if !has_instances && !self.may_remove_all_instances().await {
+            return Some(PAUSE_MAX);
+        }
         if answer.is_filtered && rows.is_empty() {
             let reason = "its token may not read the service, or the nodes of its instances";
             self.record_failure(PERMISSION_DENIED, &reason);
@@ -203,9 +230,70 @@ impl Follower<'_> {
         } else {
             self.left_nodes(self.sink.missing_nodes(&rows)).await
         };
+        // The origin is looked up first, so that instances are protected as soon as they are used.
+        let origin = if has_instances {
+            self.look_up_origin().await
+        } else {
+            None
+        };
         let update_start = Instant::now();
         let wants_updates = self.sink.set_rows(rows, &left_nodes);
+        if let Some(origin) = origin {
+            self.set_origin(origin);
+        }
+        if has_instances && self.origin_confirmed_at.is_none() {
+            self.must_read_again = true;
+            return wants_updates.then_some(PAUSE_MAX);
+        }
         wants_updates.then(|| Instances::pause_after(decode_time + update_start.elapsed()))
+    }
+
+    /// Reports a failed request, and hides the instances if the agent has refused to show them.
+    /// Returns false if the load balancer needs no more updates.
+    async fn handle_error(&mut self, error: &tribune_client::Error) -> bool {
+        let denial = Denial::of(error);
+        if denial.is_some() && !self.may_remove_all_instances().await {
+            return true;
+        }
+        self.record_failure(cause_of_request(error), error);
+        self.report(denial.map_or(Problem::Unavailable, Problem::Denied), error);
+        denial.is_none() || self.sink.hide()
+    }
+
+    /// Decides whether to believe an agent that shows no instance. If not, this reports why.
+    async fn may_remove_all_instances(&mut self) -> bool {
+        if self.origin.is_known()
+            && let Some(doubt) = self.origin.doubt(&self.current_cluster().await)
+        {
+            self.record_failure(Cause::Unknown, &doubt);
+            self.report(Problem::Doubt(doubt), &doubt);
+            self.must_read_again = true;
+            return false;
+        }
+        self.set_origin(Origin::default());
+        self.origin_confirmed_at = None;
+        true
+    }
+
+    /// Finds out which cluster has listed the instances. Returns `None` if that was done recently,
+    /// or if the agent does not answer.
+    async fn look_up_origin(&mut self) -> Option<Origin> {
+        let is_recent = |confirmed_at: Instant| confirmed_at.elapsed() < ORIGIN_LOOKUP_PAUSE;
+        if self.origin_confirmed_at.is_some_and(is_recent) {
+            return None;
+        }
+        let origin = self.current_cluster().await.to_origin()?;
+        self.origin_confirmed_at = Some(Instant::now());
+        Some(origin)
+    }
+
+    fn set_origin(&mut self, origin: Origin) {
+        self.sink.save_origin(&origin);
+        self.origin = origin;
+    }
+
+    async fn current_cluster(&self) -> CurrentCluster {
+        CurrentCluster::ask(&self.source.datacenter, |target| self.queries.read(target)).await
     }
 
     /// Looks up `nodes` in the catalog, and returns those that have left the cluster.
@@ -239,6 +327,7 @@ impl Follower<'_> {
             return;
         }
         self.problem = Some(problem);
+        self.origin_confirmed_at = None;
         let watch = &self.target;
         match problem {
             Problem::Filtered => tracing::warn!(
@@ -249,7 +338,7 @@ impl Follower<'_> {
             Problem::Denied(denial) => {
                 tracing::error!(watch, %error, "a load balancer has no instances: {denial}");
             }
-            Problem::Unavailable => tracing::warn!(
+            Problem::Unavailable | Problem::Doubt(_) => tracing::warn!(
                 watch, %error,
                 "a load balancer cannot read its instances; it uses the last known ones"
             ),
@@ -269,7 +358,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::fake_agent::{FakeAgent, found};
+    use crate::fake_agent::{FakeAgent, cluster, failed, found};
 
     /// The port of the first row. None while it is hidden.
     type Port = watch::Sender<Option<i64>>;
@@ -338,6 +427,36 @@ mod tests {
                 .unwrap();
         }
         assert_eq!(counts.last().unwrap().load(Relaxed), 128 + 8);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_cluster_takes_no_instances_away_until_it_is_restored() {
+        for lacking in [found(2, &json!([])), failed(403)] {
+            let answers = watch::Sender::new(found(1, &json!([{ "Service": { "Port": 80 } }])));
+            let current = answers.subscribe();
+            let api = Arc::new(FakeAgent::reading(move |_| {
+                std::future::ready(Ok(current.borrow().clone()))
+            }));
+            // The first lookup of the origin fails, and must be repeated.
+            api.current_cluster.send_replace(failed(500));
+            let mut tasks = JoinSet::new();
+            let mut port = start(&api, &mut tasks);
+            port.wait_for(Option::is_some).await.unwrap();
+            api.current_cluster.send_replace(cluster("old"));
+            let mut is_removed = async || {
+                let removal = port.wait_for(Option::is_none);
+                timeout(Duration::from_secs(60), removal).await.is_ok()
+            };
+            assert!(!is_removed().await);
+
+            api.current_cluster.send_replace(cluster("new"));
+            answers.send_replace(lacking);
+            assert!(!is_removed().await);
+
+            let restored = json!({ "ID": "new", "Restored": true, "Temporary": false });
+            api.current_cluster.send_replace(found(0, &restored));
+            assert!(is_removed().await);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -21,6 +21,7 @@ mod identity;
 pub mod instances;
 mod mesh_instances;
 mod observer;
+mod origin;
 mod proxy;
 mod queries;
 mod saved;

@@ -5,7 +5,7 @@
 //! proxy.
 //!
 //! Invariant: the route table counts as complete only after the first full snapshot, which may
-//! come from the copy on disk.
+//! come from the copy on disk. A new, empty cluster removes no routes: see the module `origin`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,9 +18,10 @@ use tribune_base::task::boxed;
 use tribune_edge::{Edge, SharedRow};
 use tribune_routes::settings::Settings;
 
-use crate::agent_api::AgentApi;
+use crate::agent_api::{AgentApi, PAUSE_MAX};
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, CatalogEvent, Reader};
+use crate::origin::{CurrentCluster, Doubt, Origin};
 use crate::saved::{AGENT_WAIT_MAX, SavedCatalog, TagSelection};
 use crate::update_failures::UpdateFailures;
 
@@ -47,6 +48,10 @@ pub(crate) struct CatalogScope {
 pub(crate) struct Progress {
     /// True once the whole catalog has been read.
     pub is_complete: watch::Sender<bool>,
+    /// True while the balancer uses any instance with routing tags.
+    pub has_tagged_instances: watch::Sender<bool>,
+    /// Why the balancer keeps the routes of services that the catalog lacks, if it does.
+    pub doubt: watch::Sender<Option<Doubt>>,
     /// The error, if any, that keeps further changes of the catalog from arriving.
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
     /// The failures of the separate queries for the instances of single backends.
@@ -59,6 +64,7 @@ pub(crate) struct Progress {
 /// load balancer's route table.
 struct Follower {
     edge: Edge,
+    api: Arc<dyn AgentApi>,
     progress: Arc<Progress>,
     mirror: Mirror,
     /// When a service's last instances vanish because their agents have left, the proxy keeps its
@@ -73,6 +79,11 @@ struct Follower {
     restore_at: Option<Instant>,
     /// True while `mirror` holds the copy from disk.
     is_restored: bool,
+    /// The cluster from which the routes come. It changes only once `mirror` keeps no service that
+    /// the agent's current cluster lacks.
+    origin: Origin,
+    /// When to ask the agent for its cluster again. `None` while `origin` is that cluster.
+    recheck_at: Option<Instant>,
 }
 
 impl CatalogScope {
@@ -96,14 +107,20 @@ pub(crate) async fn follow(
     mut scopes: watch::Receiver<CatalogScope>,
     progress: Arc<Progress>,
 ) {
+    let selection = scopes.borrow().selection();
+    let saved = progress.saved.as_ref();
+    let saved_origin = saved.and_then(|saved| saved.tagged_origin(&selection));
     let mut follower = Follower {
         edge,
+        api: api.clone(),
         progress,
         mirror: Mirror::default(),
         routes_kept_until: HashMap::new(),
         is_hidden: false,
         restore_at: Some(Instant::now() + AGENT_WAIT_MAX),
         is_restored: false,
+        origin: saved_origin.unwrap_or_default(),
+        recheck_at: None,
     };
     loop {
         let scope = scopes.borrow_and_update().clone();
@@ -135,10 +152,21 @@ pub(crate) async fn follow(
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until_or_forever(next_expiry) => {}
                 () = sleep_until_or_forever(follower.restore_at) => follower.restore(&scope).await,
-                changed = scopes.changed() => match changed {
-                    Ok(()) => break,
-                    Err(_) => return,
-                },
+                () = sleep_until_or_forever(follower.recheck_at) => {
+                    let needs_snapshot = follower.recheck_cluster(&scope).await;
+                    if needs_snapshot {
+                        break;
+                    }
+                }
+                changed = scopes.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    if scopes.borrow().datacenter != scope.datacenter {
+                        follower.forget_origin();
+                    }
+                    break;
+                }
             }
             let began = Instant::now();
             follower.apply(batch, &scope).await;
@@ -160,6 +188,7 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self, scope: &CatalogScope) {
         self.progress.problem.send_replace(None);
+        self.forget_origin();
         // Remove the routes by applying an empty snapshot of the catalog. Normally, routes outlive
         // a vanished node for a while, in case its agent is only restarting. Giving changed ACL
         // permissions as the cause avoids that delay.
@@ -191,6 +220,67 @@ impl Follower {
         self.complete();
     }
 
+    fn forget_origin(&mut self) {
+        self.origin = Origin::default();
+        self.recheck_at = None;
+    }
+
+    async fn current_cluster(&self, scope: &CatalogScope) -> CurrentCluster {
+        CurrentCluster::ask(&scope.datacenter, |target| self.api.fetch(target)).await
+    }
+
+    /// Asks the agent for its cluster again. Returns true if the services that the catalog lacks
+    /// may now go. That takes a new snapshot, because the last one may be older than a restore.
+    async fn recheck_cluster(&mut self, scope: &CatalogScope) -> bool {
+        let current = self.current_cluster(scope).await;
+        if self.mirror.kept_count() > 0 && self.origin.doubt(&current).is_none() {
+            self.recheck_at = None;
+            return true;
+        }
+        self.update_origin(&current);
+        if self.recheck_at.is_none() {
+            self.save_all(scope);
+        }
+        false
+    }
+
+    /// Makes `current` the origin of the routes. If that is not possible yet, this reports why, and
+    /// schedules another attempt.
+    fn update_origin(&mut self, current: &CurrentCluster) {
+        let kept_count = self.mirror.kept_count();
+        let doubt = self.origin.doubt(current).filter(|_| kept_count > 0);
+        let earlier_doubt = self.progress.doubt.send_replace(doubt);
+        match doubt {
+            Some(reason) if earlier_doubt != doubt => tracing::warn!(
+                services = kept_count,
+                "a load balancer keeps the routes of services that it cannot find, because {reason}"
+            ),
+            None if earlier_doubt.is_some() => {
+                tracing::info!("a load balancer takes all its routes from the catalog again");
+            }
+            _ => {}
+        }
+        match current.to_origin() {
+            Some(origin) if kept_count == 0 => {
+                self.origin = origin;
+                self.recheck_at = None;
+            }
+            _ => self.recheck_at = Some(Instant::now() + PAUSE_MAX),
+        }
+    }
+
+    /// Replaces the tagged services in the copy on disk.
+    fn save_all(&self, scope: &CatalogScope) {
+        if let Some(saved) = &self.progress.saved {
+            saved.replace_tagged(
+                scope.selection(),
+                &scope.settings.tags.datacenter,
+                self.origin.clone(),
+                self.services(self.mirror.names()),
+            );
+        }
+    }
+
     /// Declares the route table complete. The routes of a snapshot must have been published.
     fn complete(&self) {
         if !*self.progress.is_complete.borrow() {
@@ -212,29 +302,35 @@ impl Follower {
     /// Applies a batch of catalog events, which may be empty, and updates the routes of the changed
     /// services. Also updates the services whose time in `routes_kept_until` has come.
     async fn apply(&mut self, batch: Vec<CatalogEvent>, scope: &CatalogScope) {
-        let mut changed = Changed::new();
-        let mut has_snapshot = false;
+        let has_snapshot = batch.iter().any(CatalogEvent::is_snapshot);
         // Access to the catalog is still denied only if `Refused` is the last event of the batch.
         // Data that arrives after that event shows that access has been restored.
-        let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
-        for event in batch {
-            self.restore_at = None;
-            if let CatalogEvent::Update(mut update) = event {
-                // The token may have lost permissions since the copy on disk was saved. So a saved
-                // instance that is now missing must not stay in use as if its agent were away.
-                if std::mem::take(&mut self.is_restored) {
-                    update.reset = Some(ResetCause::Permissions);
-                }
-                has_snapshot |= update.reset.is_some();
-                self.mirror.apply(update, &mut changed);
-            }
+        let ends_with_refusal = matches!(batch.last(), Some(CatalogEvent::Refused));
+        let may_remove_services = has_snapshot || (ends_with_refusal && !self.is_hidden);
+        let current_cluster = if may_remove_services && scope.settings.routes_from_tags {
+            self.current_cluster(scope).await
+        } else {
+            CurrentCluster::Unsupported
+        };
+        let keeps_services = self.origin.doubt(&current_cluster).is_some();
+        if keeps_services && self.restore_at.is_some() {
+            self.restore(scope).await;
+        }
+
+        let mut changed = self.update_mirror(batch, keeps_services);
+        let is_refused = ends_with_refusal && !keeps_services;
+        if is_refused {
+            // The hidden services must not come back when the cluster changes.
+            self.forget_origin();
+            self.progress.doubt.send_replace(None);
+        } else if may_remove_services {
+            self.update_origin(&current_cluster);
         }
         if let Some(saved) = &self.progress.saved {
             if is_refused || !scope.settings.routes_from_tags {
                 saved.forget_tagged();
             } else if has_snapshot {
-                let services = self.services(self.mirror.names());
-                saved.replace_tagged(scope.selection(), &scope.settings.tags.datacenter, services);
+                self.save_all(scope);
             } else {
                 saved.update_tagged(self.services(changed.keys()));
             }
@@ -266,6 +362,36 @@ impl Follower {
             self.edge.hide_services();
             self.is_hidden = true;
         }
+        let has_instances = !self.is_hidden && !self.mirror.is_empty();
+        self.progress
+            .has_tagged_instances
+            .send_replace(has_instances);
+    }
+
+    /// Applies `batch` to the mirror, and returns the changed services. If `keeps_services` is
+    /// true, neither a snapshot nor a refusal removes a whole service.
+    fn update_mirror(&mut self, batch: Vec<CatalogEvent>, keeps_services: bool) -> Changed {
+        let mut changed = Changed::new();
+        for event in batch {
+            self.restore_at = None;
+            let CatalogEvent::Update(mut update) = event else {
+                if keeps_services {
+                    self.mirror.keep_all_services();
+                }
+                continue;
+            };
+            // The token may have lost permissions since the copy on disk was saved. So a saved
+            // instance that is now missing must not stay in use as if its agent were away.
+            if std::mem::take(&mut self.is_restored) {
+                update.reset = Some(ResetCause::Permissions);
+            }
+            if keeps_services {
+                self.mirror.apply_keeping_services(update, &mut changed);
+            } else {
+                self.mirror.apply(update, &mut changed);
+            }
+        }
+        changed
     }
 
     /// Passes the changed services to the proxy, which updates its routes. Removed services come

@@ -209,6 +209,52 @@ paths:
             text/plain:
               schema:
                 type: string
+  /v1/status/cluster:
+    get:
+      tags: [Diagnosis]
+      operationId: readCluster
+      summary: Read which cluster this agent uses
+      description: |
+        Returns the ID of the cluster, and whether its data has been restored. A load balancer uses
+        this to tell a removed service from one that rebuilt servers do not have yet. The endpoint
+        works without a leader, and ignores the token.
+      parameters:
+        - $ref: '#/components/parameters/dc'
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The cluster.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [ID, Restored, Temporary]
+                properties:
+                  ID:
+                    type: string
+                    description: >-
+                      The ID that the cluster got when its servers first formed it. A restore does
+                      not change it.
+                  Restored:
+                    type: boolean
+                    description: >-
+                      True if the cluster has ever been restored from a backup, or recovered from
+                      one server.
+                  Temporary:
+                    type: boolean
+                    description: >-
+                      True if the servers of the agent's own datacenter keep their data only in
+                      memory, as with `-dev`.
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/status/connection:
     get:
       tags: [Diagnosis]

@@ -121,6 +121,7 @@ routes! {
     "/v1/status/leader" Quick [GET: Open => status::leader],
     "/v1/status/peers" Quick [GET: Open => status::peers],
     "/v1/status/connection" Quick [GET: Open => status::connection],
+    "/v1/status/cluster" Quick [GET: Open => status::cluster],
     "/v1/status/ready" Quick [GET: Open => status::ready],
     "/v1/status/problems" Quick [GET: Rows(Service) => status::problems::list],
     "/v1/status/activity" Quick [GET: Rows(Service) => status::activity::list],

@@ -18,6 +18,8 @@ pub(crate) struct Mirror {
     by_service: SortedSet<(String, RowId)>,
     /// The lowercased names of all nodes in the catalog.
     nodes: BTreeSet<String>,
+    /// The services that are stored although the catalog lacks them.
+    kept: BTreeSet<String>,
 }
 
 /// Identifies a service instance by its node and its service id.
@@ -102,16 +104,53 @@ impl Update {
 impl Mirror {
     /// Applies an update, and adds the services that it affects to `changed`.
     pub fn apply(&mut self, update: Update, changed: &mut Changed) {
+        if update.reset.is_some() {
+            self.kept.clear();
+        }
+        self.apply_to_listed_services(update, changed);
+    }
+
+    /// Like [`Mirror::apply`], but a snapshot removes no service as a whole. A service that it
+    /// lacks keeps its instances until an update lists the service again.
+    pub fn apply_keeping_services(&mut self, update: Update, changed: &mut Changed) {
+        if update.reset.is_some() {
+            self.keep_all_services();
+        }
+        self.apply_to_listed_services(update, changed);
+    }
+
+    /// Treats each stored service as one that the catalog lacks.
+    pub fn keep_all_services(&mut self) {
+        self.kept = self.names().cloned().collect();
+    }
+
+    /// Returns how many services are stored although the catalog lacks them.
+    pub fn kept_count(&self) -> usize {
+        self.kept.iter().filter(|name| self.has(name)).count()
+    }
+
+    /// Applies an update to all services except the kept ones that it does not list.
+    fn apply_to_listed_services(&mut self, update: Update, changed: &mut Changed) {
         let Update {
             reset,
             mut rows,
             nodes,
         } = update;
+        // The instances that the catalog lists for a kept service replace all the stored ones.
+        let mut replaced = Vec::new();
+        for Row(instance) in rows.iter().filter_map(|(_, row)| row.as_ref()) {
+            let service = &instance.row().service.service;
+            if self.kept.remove(service) {
+                replaced.extend(self.ids(service).map(|id| (id.clone(), None)));
+            }
+        }
         let is_snapshot = reset.is_some();
         if is_snapshot {
             let removals = self.removals_for_snapshot(&rows);
             rows.extend(removals);
             self.nodes.clear();
+        } else {
+            rows.splice(..0, replaced);
         }
         for (name, exists) in nodes {
             if exists {
@@ -131,14 +170,16 @@ impl Mirror {
         }
     }
 
-    /// Returns a removal for each stored instance that is missing from `snapshot`.
+    /// Returns a removal for each stored instance that is missing from `snapshot`, unless its
+    /// service is kept.
     fn removals_for_snapshot(
         &self,
         snapshot: &[(RowId, Option<Row>)],
     ) -> Vec<(RowId, Option<Row>)> {
         let present: HashSet<&RowId> = snapshot.iter().map(|(id, _)| id).collect();
-        let gone = self.rows.keys().filter(|id| !present.contains(id));
-        gone.map(|id| (id.clone(), None)).collect()
+        let stored = self.by_service.iter();
+        let gone = stored.filter(|(name, id)| !present.contains(id) && !self.kept.contains(name));
+        gone.map(|(_, id)| (id.clone(), None)).collect()
     }
 
     /// Removes the instance `id`, if it is stored, and records its service in `changed`. If the
@@ -170,6 +211,10 @@ impl Mirror {
     /// Returns the service name of each instance, so a name may appear several times.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.by_service.iter().map(|(name, _)| name)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     pub fn has(&self, service: &str) -> bool {
@@ -313,5 +358,36 @@ mod tests {
         );
         let failed = after([checked("passing", 5), checked("critical", 6)]);
         assert_eq!(failed, r#"{"web": {}} ["web"]"#);
+    }
+
+    #[test]
+    fn a_kept_service_stays_until_the_catalog_lists_it_again() {
+        let ids = |mirror: &Mirror| {
+            let mut ids: Vec<_> = mirror.rows.keys().map(|id| id.id.clone()).collect();
+            ids.sort();
+            ids
+        };
+        let old_rows = ["api1", "api2", "web1", "web2", "www1"];
+        let old_rows = old_rows.map(|id| instance(id, id.trim_end_matches(['1', '2']), TAG));
+        let mut mirror = Mirror::default();
+        let changed = &mut Changed::new();
+        mirror.apply(snapshot(ResetCause::Other, old_rows.into()), changed);
+
+        let only_api = || snapshot(ResetCause::Other, vec![instance("api2", "api", TAG)]);
+        mirror.apply_keeping_services(only_api(), changed);
+        assert_eq!(ids(&mirror), ["api2", "web1", "web2", "www1"]);
+        assert_eq!(mirror.kept_count(), 2);
+
+        let registration = Update {
+            rows: vec![instance("web1", "web", TAG)],
+            ..Update::default()
+        };
+        mirror.apply(registration, changed);
+        assert_eq!(ids(&mirror), ["api2", "web1", "www1"]);
+        assert_eq!(mirror.kept_count(), 1);
+
+        mirror.apply(only_api(), changed);
+        assert_eq!(ids(&mirror), ["api2"]);
+        assert_eq!(mirror.kept_count(), 0);
     }
 }

@@ -42,6 +42,12 @@ pub(crate) enum CatalogEvent {
     Refused,
 }
 
+impl CatalogEvent {
+    pub fn is_snapshot(&self) -> bool {
+        matches!(self, CatalogEvent::Update(update) if update.reset.is_some())
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CatalogError {
     #[error(transparent)]

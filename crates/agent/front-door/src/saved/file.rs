@@ -17,6 +17,8 @@ use tribune_disk::private_file;
 use tribune_edge::{SharedRow, Source};
 use tribune_routes::settings::TagSettings;
 
+use crate::origin::Origin;
+
 /// Changes whenever an older release would misread the file.
 const VERSION: u32 = 1;
 /// The largest file that is written or read. It holds more than 100,000 ordinary instances.
@@ -35,6 +37,8 @@ pub(super) struct TaggedServices {
     pub selection: TagSelection,
     /// The value of `$DC` in tags. `tribune lb` cannot learn it while its agent is down.
     pub datacenter_name: String,
+    #[serde(default)]
+    pub origin: Origin,
     pub by_service: BTreeMap<String, Vec<SavedRow>>,
 }
 
@@ -51,6 +55,8 @@ pub(crate) struct TagSelection {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct QueryResult {
     pub query: Query,
+    #[serde(default)]
+    pub origin: Origin,
     pub rows: Vec<SavedRow>,
 }
 

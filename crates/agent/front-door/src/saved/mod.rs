@@ -28,6 +28,7 @@ use tribune_edge::{SharedRow, Source};
 pub(crate) use self::file::TagSelection;
 use self::file::{Contents, Query, QueryResult, SavedFile, SavedRow, TaggedServices};
 use crate::instances::InstanceSink;
+use crate::origin::Origin;
 
 /// How long a starting balancer waits for the agent before it uses the saved copy. An agent that
 /// works answers sooner, even if it refuses the token. Requests are held meanwhile.
@@ -118,6 +119,14 @@ impl SavedCatalog {
         Some(self.state().tagged.as_ref()?.datacenter_name.clone())
     }
 
+    /// Returns the origin of the saved instances with routing tags, if they were read with the same
+    /// `selection`.
+    pub fn tagged_origin(&self, selection: &TagSelection) -> Option<Origin> {
+        let state = self.state();
+        let tagged = state.tagged.as_ref()?;
+        (tagged.selection == *selection).then(|| tagged.origin.clone())
+    }
+
     /// Returns the saved instances with routing tags, if they were read with the same `selection`.
     pub fn restore_tagged(&self, selection: &TagSelection) -> Option<Vec<SharedRow>> {
         let mut state = self.state();
@@ -131,17 +140,19 @@ impl SavedCatalog {
         Some(rows)
     }
 
-    /// Replaces all tagged services with those of a snapshot of the catalog.
+    /// Replaces all tagged services, after a snapshot of the catalog.
     pub fn replace_tagged(
         &self,
         selection: TagSelection,
         datacenter_name: &str,
+        origin: Origin,
         services: Vec<(String, Vec<SharedRow>)>,
     ) {
         self.change(|state| {
             let mut tagged = TaggedServices {
                 selection,
                 datacenter_name: datacenter_name.to_owned(),
+                origin,
                 by_service: BTreeMap::new(),
             };
             set_services(&mut tagged, services);
@@ -318,8 +329,11 @@ impl RecordingSink<'_> {
             return;
         }
         if let Some(rows) = rows {
-            let query = self.query.clone();
-            let result = QueryResult { query, rows };
+            let result = QueryResult {
+                query: self.query.clone(),
+                origin: self.saved_origin(),
+                rows,
+            };
             self.saved
                 .change(|state| _ = state.results.insert(self.number, result));
         } else {
@@ -349,6 +363,25 @@ impl InstanceSink for RecordingSink<'_> {
     fn hide(&self) -> bool {
         self.record_answer(None);
         self.sink.hide()
+    }
+
+    fn saved_origin(&self) -> Origin {
+        let state = self.saved.state();
+        let result = state.results.get(&self.number);
+        result
+            .map(|result| result.origin.clone())
+            .unwrap_or_default()
+    }
+
+    fn save_origin(&self, origin: &Origin) {
+        if self.saved_origin() == *origin {
+            return;
+        }
+        self.saved.change(|state| {
+            if let Some(result) = state.results.get_mut(&self.number) {
+                result.origin = origin.clone();
+            }
+        });
     }
 }
 

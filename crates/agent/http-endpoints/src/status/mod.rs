@@ -8,11 +8,13 @@ pub mod problems;
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use serde::Serialize;
 use tribune_api::operator::Connection;
 use tribune_cluster::{Signal, SignalOutcome};
-use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
-use tribune_state::Caller;
+use tribune_replica::cluster_identity::ClusterTag;
+use tribune_state::{Caller, query};
 
 pub async fn leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
@@ -41,6 +43,43 @@ pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         &Connection { server, leader },
         api.layout(&call.params),
     ))
+}
+
+/// Says which cluster answers this agent's reads. The caller's token is ignored, because a load
+/// balancer asks this to learn why its token is refused. Consul has no such route.
+pub async fn cluster(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let system = lookup::system(&api).await?;
+    // A result that never changes has the index of the last restore or recovery, or else 1.
+    let nothing = lookup::ask(&api, &Caller::Anonymous, query::nothing()).await?;
+    let description = ClusterDescription {
+        id: system.cluster_id.to_string(),
+        restored: nothing.shared().answer().index.0 > 1,
+        temporary: is_cluster_temporary(&api),
+    };
+    Ok(Reply::json(&description, api.layout(&call.params)))
+}
+
+/// The response of `/v1/status/cluster`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ClusterDescription {
+    #[serde(rename = "ID")]
+    id: String,
+    restored: bool,
+    temporary: bool,
+}
+
+/// True if the servers of this agent's cluster keep their data only in memory.
+fn is_cluster_temporary(api: &Api) -> bool {
+    if api.config.role.server {
+        return api.config.persistent_dir().is_none();
+    }
+    let members = api.membership.lan.watch();
+    let members = members.borrow();
+    let own_member = members.get(api.config.node.name.as_str());
+    let own_cluster = own_member.and_then(|member| ClusterTag::of(member).cluster());
+    own_cluster.is_some_and(|cluster| cluster.is_temporary)
 }
 
 /// Answers readiness probes, which look only at the HTTP status. A server is ready once the leader

@@ -1,6 +1,7 @@
 //! A front door follows the tags of the catalog, in an agent and as `tribune lb`.
 
 mod load_balancer;
+mod lost_servers;
 mod outcomes;
 mod restart;
 
