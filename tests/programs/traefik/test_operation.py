@@ -62,9 +62,9 @@ class Site:
     def start_client(self, *flags: str) -> Agent:
         return Agent(self.sandbox, "edge", Api(token=self.server.api.token), *CLIENT_FLAGS, *flags)
 
-    def new_token(self) -> Any:
+    def new_token(self, rules: str = READ_CATALOG) -> Any:
         """Creates a token, and puts it into the token file of `tribune lb`."""
-        token = self.server.api.create_token(rules=READ_CATALOG)
+        token = self.server.api.create_token(rules=rules)
         self.sandbox.write("lb.token", token["SecretID"])
         return token
 
@@ -231,6 +231,25 @@ def test_the_token_file_is_rotated_without_a_failed_request(site):
             site.revoke(old_token)
             wait_for_new_route(site, balancer, f"new{number}")
             load.wait_for_calls()
+    assert load.failures == []
+
+
+def test_a_token_with_fewer_permissions_is_used_only_once_the_old_one_is_revoked(site):
+    site.start_client()
+    old_token = site.new_token()
+    balancer = site.start_lb()
+    wait_until_healthy(balancer)
+
+    with Load(serve_all) as load:
+        site.new_token('service_prefix "" { policy = "read" }')
+        wait_for_log(balancer, "lacks node:read")
+        load.wait_for_calls(100)
+        site.new_token('service "web" { policy = "read" } node_prefix "" { policy = "read" }')
+        wait_for_log(balancer, "lacks service:read")
+        assert "now uses the new token" not in balancer.log()
+        site.revoke(old_token)
+        wait_for_log(balancer, "now uses the new token")
+        load.wait_for_calls(100)
     assert load.failures == []
 
 
