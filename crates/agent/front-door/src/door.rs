@@ -186,17 +186,11 @@ fn with_mesh_identity(config: Config, identity: &Arc<Identity>) -> Config {
 }
 
 impl FrontDoor {
-    /// Starts the load balancer. `sockets` must contain one socket for each configured listener, in
-    /// the same order.
+    /// Starts to read the catalog. Call [`FrontDoor::open`] to accept connections.
     ///
     /// # Errors
-    /// If a thread cannot be started, or if a file named in the settings has changed since
-    /// `Ready::new` read it.
-    pub fn start(
-        ready: Ready,
-        api: Arc<dyn AgentApi>,
-        sockets: &[TcpListener],
-    ) -> Result<FrontDoor, Failure> {
+    /// If a file named in the settings has changed since `Ready::new` read it.
+    pub fn start(ready: Ready, api: Arc<dyn AgentApi>) -> Result<FrontDoor, Failure> {
         let edge = Edge::new(ready.edge_config);
         let acme_store = Store::attach(edge.certificates());
         let scope = watch::Sender::new(ready.scope);
@@ -205,10 +199,6 @@ impl FrontDoor {
             saved: ready.saved.clone(),
             ..Progress::default()
         });
-        let mut writer = JoinSet::new();
-        if let Some(saved) = ready.saved.clone() {
-            writer.spawn(boxed(saved.keep_writing()));
-        }
         let mut catalog_tasks = JoinSet::new();
         catalog_tasks.spawn(boxed(backends::follow_all(
             edge.clone(),
@@ -235,22 +225,35 @@ impl FrontDoor {
             acme_store,
             data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
-            writer,
+            writer: JoinSet::new(),
             catalog_tasks,
             background_tasks: JoinSet::new(),
         };
         // Start the ACME client before accepting connections, so that even the first TLS handshake
         // waits for a certificate that is being ordered.
         door.start_certificate_work()?;
-        door.serve(sockets)?;
         Ok(door)
+    }
+
+    /// Starts to accept connections, and to save the routes. Until then, the saved routes may
+    /// belong to the process that this one replaces.
+    ///
+    /// `sockets` must contain one socket for each configured listener, in the same order.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn open(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
+        if let Some(saved) = self.progress.saved.clone() {
+            self.writer.spawn(boxed(saved.keep_writing()));
+        }
+        self.serve(sockets)
     }
 
     /// Applies new settings, which take effect from the next request on.
     ///
     /// # Errors
-    /// As for [`FrontDoor::start`]. If one part fails, such as a listener, the rest of the new
-    /// settings still takes effect.
+    /// As for [`FrontDoor::start`] and [`FrontDoor::open`]. If one part fails, such as a listener,
+    /// the rest of the new settings still takes effect.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
         let old = self.scope.borrow().settings.clone();
         let new = ready.scope.settings.clone();
@@ -307,6 +310,13 @@ impl FrontDoor {
     /// Returns a channel whose value is true once the routes are known.
     pub fn has_routes(&self) -> watch::Receiver<bool> {
         self.progress.is_complete.subscribe()
+    }
+
+    /// Returns a channel whose value is true while the load balancer uses any instance with routing
+    /// tags. Returns `None` if it takes no routes from tags.
+    pub fn has_tagged_instances(&self) -> Option<watch::Receiver<bool>> {
+        let uses_tags = self.scope.borrow().settings.routes_from_tags;
+        uses_tags.then(|| self.progress.has_tagged_instances.subscribe())
     }
 
     /// Saves the routes for the last time, in the background.

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use tribune_base::Failure;
 use tribune_certificates::expiry::{FRONT_DOOR, warn_of_store};
 use tribune_config::runtime::FrontDoorConfig;
@@ -19,7 +20,7 @@ use super::health_port::{HealthPort, Readiness};
 pub(super) struct PreparedFrontDoor {
     ready: Ready,
     api: Arc<dyn AgentApi>,
-    /// The socket of the health endpoint, if there is one, follows those of the listeners.
+    /// The position of the health endpoint's socket, which comes after the listeners' sockets.
     listener_count: usize,
 }
 
@@ -39,16 +40,13 @@ impl PreparedFrontDoor {
         })
     }
 
-    pub fn start(self, sockets: &[TcpListener]) -> Result<RunningFrontDoor, Failure> {
-        let mut door = FrontDoor::start(self.ready, self.api, sockets)?;
+    pub fn start(self) -> Result<IdleFrontDoor, Failure> {
+        let mut door = FrontDoor::start(self.ready, self.api)?;
         door.watch_certificates(|store| warn_of_store(store, FRONT_DOOR));
-        let mut running = RunningFrontDoor {
+        Ok(IdleFrontDoor {
             door,
-            health_port: None,
-            is_stopping: watch::Sender::new(false),
-        };
-        running.serve_health(sockets.get(self.listener_count))?;
-        Ok(running)
+            listener_count: self.listener_count,
+        })
     }
 
     /// Applies these settings to `running`, a load balancer with a route table. Any listener that
@@ -63,6 +61,41 @@ impl PreparedFrontDoor {
         running.drain_replaced(draining);
         running.serve_health(sockets.get(self.listener_count))?;
         result
+    }
+}
+
+/// A front door that reads the catalog, but accepts no connections yet.
+pub(super) struct IdleFrontDoor {
+    door: FrontDoor,
+    listener_count: usize,
+}
+
+impl IdleFrontDoor {
+    /// Waits until the front door has routes from tags, if it uses tags.
+    pub async fn wait_for_routes(&self, deadline: Instant) -> Result<(), Failure> {
+        let Some(mut has_instances) = self.door.has_tagged_instances() else {
+            return Ok(());
+        };
+        let waiting = has_instances.wait_for(|has_instances| *has_instances);
+        match timeout_at(deadline, waiting).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(
+                "cannot take over the ports, because this process finds no routes in tags \
+                      and the old one has some: check the token and the agent's address"
+                    .into(),
+            ),
+        }
+    }
+
+    pub fn open(mut self, sockets: &[TcpListener]) -> Result<RunningFrontDoor, Failure> {
+        self.door.open(sockets)?;
+        let mut running = RunningFrontDoor {
+            door: self.door,
+            health_port: None,
+            is_stopping: watch::Sender::new(false),
+        };
+        running.serve_health(sockets.get(self.listener_count))?;
+        Ok(running)
     }
 }
 

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tribune_os::net::activation;
-use tribune_os::net::handover::{Successor, is_same_port};
+use tribune_os::net::handover::{Predecessor, Successor, is_same_port};
 
 #[derive(Default)]
 pub(super) struct InheritedSockets(Mutex<State>);
@@ -16,6 +16,8 @@ pub(super) struct InheritedSockets(Mutex<State>);
 struct State {
     /// The sockets of the previous process, until the start or the reload is complete.
     handed_over: Vec<TcpListener>,
+    /// The processes that have handed over their sockets. They serve until they are released.
+    predecessors: Vec<Predecessor>,
     /// The addresses of the inherited sockets that have been asked for.
     claimed: BTreeSet<SocketAddr>,
 }
@@ -56,19 +58,37 @@ impl InheritedSockets {
 
     async fn receive(&self, address: SocketAddr) -> io::Result<Option<TcpListener>> {
         let receiving = async { Successor::announce(address)?.receive().await };
-        let sockets = receiving.await.inspect_err(|error| {
+        let (predecessor, sockets) = receiving.await.inspect_err(|error| {
             tracing::warn!(%address, %error, "cannot take over the port from another process");
         })?;
-        tracing::info!(%address, "took over the ports of a load balancer that is stopping");
+        tracing::info!(%address, "received the ports of a load balancer that is stopping");
         self.state().handed_over.extend(sockets);
+        self.state().predecessors.push(predecessor);
         self.find(address)
     }
 
-    /// Closes the ports of the previous process that nothing has asked for. Those of systemd cannot
-    /// be closed, so they cause a warning.
+    /// True if a process that has routes still serves the sockets that it has handed over.
+    pub fn has_predecessor_with_routes(&self) -> bool {
+        let state = self.state();
+        state.predecessors.iter().any(|process| process.has_routes)
+    }
+
+    /// Lets the previous process stop. Call this once its sockets are being served.
+    pub async fn release_predecessors(&self) {
+        let predecessors = std::mem::take(&mut self.state().predecessors);
+        for predecessor in predecessors {
+            predecessor.release().await;
+            tracing::info!("took over the ports of a load balancer that is stopping");
+        }
+    }
+
+    /// Closes the ports of the previous process that nothing has asked for. An unused port from
+    /// systemd cannot be closed, so it causes a warning. If the previous process has not been
+    /// released, it learns that the handover has failed.
     pub fn close_unclaimed(&self) {
         let mut state = self.state();
         state.handed_over.clear();
+        state.predecessors.clear();
         for address in activation::listeners()
             .iter()
             .flat_map(TcpListener::local_addr)

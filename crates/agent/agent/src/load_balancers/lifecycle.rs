@@ -12,6 +12,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tribune_balancer::LoadBalancer;
 use tribune_base::Failure;
 use tribune_base::task::{Task, boxed};
@@ -20,7 +21,7 @@ use tribune_front_door::{AgentApi, Location};
 use tribune_http_api::api::balancers::Observer;
 
 use super::draining::Draining;
-use super::front_door::{PreparedFrontDoor, RunningFrontDoor};
+use super::front_door::{IdleFrontDoor, PreparedFrontDoor, RunningFrontDoor};
 use super::observers::FrontDoorObserver;
 use super::plain::{self, Plain};
 use super::reporting::Monitor;
@@ -87,6 +88,16 @@ impl Balancer {
         }
     }
 
+    /// Returns whether the balancer has any route from a tag, or `None` if it uses no tags.
+    pub fn has_routes_from_tags(&self) -> Option<bool> {
+        match self {
+            Balancer::Plain(_) => None,
+            Balancer::FrontDoor(front_door) => {
+                Some(*front_door.door.has_tagged_instances()?.borrow())
+            }
+        }
+    }
+
     pub fn as_front_door(&mut self) -> Option<&mut RunningFrontDoor> {
         match self {
             Balancer::Plain(_) => None,
@@ -117,6 +128,8 @@ impl Balancer {
 pub(super) enum PreparedSettings {
     Plain(Box<plain::Ready>),
     FrontDoor(Box<PreparedFrontDoor>),
+    /// A new front door that has its routes already. It cannot change a running one.
+    IdleFrontDoor(Box<IdleFrontDoor>),
 }
 
 impl PreparedSettings {
@@ -145,12 +158,26 @@ impl PreparedSettings {
         }
     }
 
+    /// Lets a new front door read its routes before it accepts any connection.
+    pub async fn load_routes(self, deadline: Instant) -> Result<PreparedSettings, Failure> {
+        let PreparedSettings::FrontDoor(prepared) = self else {
+            return Ok(self);
+        };
+        let idle = Box::new(prepared.start()?);
+        idle.wait_for_routes(deadline).await?;
+        Ok(PreparedSettings::IdleFrontDoor(idle))
+    }
+
     /// Starts a balancer. `sockets` contains one socket for each address of the configuration.
     pub fn start(self, sockets: &[TcpListener]) -> Result<Balancer, Failure> {
         match self {
             PreparedSettings::Plain(ready) => Ok(Balancer::Plain(Box::new(ready.start(sockets)?))),
             PreparedSettings::FrontDoor(prepared) => {
-                Ok(Balancer::FrontDoor(Box::new(prepared.start(sockets)?)))
+                let running = prepared.start()?.open(sockets)?;
+                Ok(Balancer::FrontDoor(Box::new(running)))
+            }
+            PreparedSettings::IdleFrontDoor(idle) => {
+                Ok(Balancer::FrontDoor(Box::new(idle.open(sockets)?)))
             }
         }
     }

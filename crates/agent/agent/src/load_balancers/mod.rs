@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tribune_balancer::Instance;
 use tribune_balancer::route::BY_HOST;
 use tribune_base::Failure;
@@ -53,6 +53,11 @@ use self::socket_reuse::ListenerPosition;
 
 /// How often a stopping process looks for a successor that waits for its ports.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
+/// How long a successor may take to read its routes. The old process serves meanwhile.
+const SUCCESSOR_ROUTES_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a stopping process waits for a successor that has its ports to serve them. This covers
+/// the successor's waits for its routes and for further ports.
+const SUCCESSOR_START_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a front door that has no successor waits for the connections that it has accepted
 /// during its drain. Nothing serves its ports meanwhile, so this is short.
 const LAST_DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -79,6 +84,8 @@ pub struct LoadBalancers {
 pub enum PortsOutcome {
     HandedOver,
     NoSuccessor,
+    /// A new process has received the ports, but does not serve them.
+    SuccessorFailed,
 }
 
 /// The program that runs the balancers.
@@ -147,7 +154,8 @@ impl LoadBalancers {
     /// waits up to `time_max` for it to become free.
     ///
     /// # Errors
-    /// If a port is in use, or a file cannot be used.
+    /// If a port is in use, or a file cannot be used. Also if the ports come from a process that
+    /// has routes, and a new front door finds none.
     pub async fn prepare(&self, owner: Owner<'_>, time_max: Duration) -> Result<Prepared, Failure> {
         let mut configs = owner.balancers();
         // The optional balancer of `ports.load_balancer` comes last, so that it gets its port only
@@ -172,6 +180,16 @@ impl LoadBalancers {
                      free port, or to -1"
                 ),
                 Err(error) => return Err(error),
+            }
+        }
+        if self.inherited.has_predecessor_with_routes() {
+            // Both processes would accept connections, and this one could not route its share yet.
+            let deadline = Instant::now() + SUCCESSOR_ROUTES_TIME_MAX;
+            for balancer in &mut prepared {
+                let is_new = balancer.reused_position.is_none();
+                if let Some(settings) = balancer.settings.take_if(|_| is_new) {
+                    balancer.settings = Some(settings.load_routes(deadline).await?);
+                }
             }
         }
         Ok(Prepared(prepared))
@@ -281,25 +299,36 @@ impl LoadBalancers {
         Ok(socket)
     }
 
-    /// Opens the status port of `tribune lb`. If it is in use, this waits up to `time_max` for it.
+    /// Returns a future that opens the status port of `tribune lb`. If the port is in use, the
+    /// future waits up to `time_max` for it, while the balancers can serve and be reloaded.
     ///
     /// # Errors
-    /// If `name` has no address, or the port cannot be opened.
-    pub async fn open_status_port(
-        &mut self,
-        name: &str,
+    /// If `name` has no address. The future fails if the port cannot be opened.
+    pub fn open_status_port(
+        &self,
+        name: String,
         time_max: Duration,
-    ) -> io::Result<TcpListener> {
+    ) -> io::Result<impl Future<Output = io::Result<TcpListener>> + use<>> {
         let mut inherited = None;
         for address in name.to_socket_addrs()? {
             inherited = inherited.or(self.inherited.find(address)?);
         }
-        let socket = match inherited {
-            Some(socket) => socket,
-            None => listen(&name, time_max).await?,
-        };
-        self.status_socket = Some(socket.try_clone()?);
-        Ok(socket)
+        Ok(async move {
+            match inherited {
+                Some(socket) => Ok(socket),
+                None => listen(&name, time_max).await,
+            }
+        })
+    }
+
+    /// Adds the status port of `tribune lb` to the ports that a successor gets.
+    pub fn set_status_socket(&mut self, socket: TcpListener) {
+        self.status_socket = Some(socket);
+    }
+
+    /// Lets a process that has handed over its ports stop. Call this once they are all served.
+    pub async fn release_predecessors(&self) {
+        self.inherited.release_predecessors().await;
     }
 
     /// Closes the inherited ports that are not needed. Call this once all ports are open.
@@ -458,19 +487,42 @@ impl LoadBalancers {
         outcome
     }
 
-    /// Offers the ports to a successor at least once, and then until `is_over` returns true.
+    /// Offers the ports at least once, and then until a successor serves them or `is_over` returns
+    /// true.
     async fn offer_ports_until(&self, is_over: impl Fn() -> bool) -> PortsOutcome {
-        let setups = self.running.iter().map(|running| &running.setup);
-        let balancer_sockets = setups.flat_map(|setup| &setup.sockets);
-        let sockets: Vec<_> = balancer_sockets.chain(&self.status_socket).collect();
-        while !handover::offer(&sockets).await {
+        while self.offer_ports().await != PortsOutcome::HandedOver {
             if is_over() {
                 return PortsOutcome::NoSuccessor;
             }
             sleep(HANDOVER_PAUSE).await;
         }
+        PortsOutcome::HandedOver
+    }
+
+    /// Passes the ports to a new process if one is waiting for them, and waits until it serves
+    /// them. The balancers keep serving, whatever the outcome.
+    pub async fn offer_ports(&self) -> PortsOutcome {
+        let setups = self.running.iter().map(|running| &running.setup);
+        let balancer_sockets = setups.flat_map(|setup| &setup.sockets);
+        let sockets: Vec<_> = balancer_sockets.chain(&self.status_socket).collect();
+        let Some(offer) = handover::offer(&sockets, self.has_routes_from_tags()).await else {
+            return PortsOutcome::NoSuccessor;
+        };
+        if timeout(SUCCESSOR_START_TIME_MAX, offer.is_accepted()).await != Ok(true) {
+            tracing::error!("a new process has failed to take over the ports: see its log");
+            return PortsOutcome::SuccessorFailed;
+        }
         tracing::info!("a new process has taken over the ports; finishing the open connections");
         PortsOutcome::HandedOver
+    }
+
+    /// True if there are front doors that use tags, and each of them has found routes there.
+    fn has_routes_from_tags(&self) -> bool {
+        let balancers = self.running.iter().map(|running| &running.balancer);
+        let found: Vec<bool> = balancers
+            .filter_map(Balancer::has_routes_from_tags)
+            .collect();
+        !found.is_empty() && !found.contains(&false)
     }
 
     /// Stops all balancers, and waits until their requests are complete.

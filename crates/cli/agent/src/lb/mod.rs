@@ -14,6 +14,7 @@ pub mod why_url;
 
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
 use tribune_balancer::selection::Prefer;
 use tribune_base::rlimit;
-use tribune_base::task::{boxed, spawn_thread};
+use tribune_base::task::{Task, boxed, spawn_thread};
 use tribune_certificates::expiry;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::{BackgroundErrors, install_log};
@@ -102,6 +103,14 @@ struct Balancing {
     _token_watch: JoinSet<()>,
 }
 
+/// How the command stops.
+enum Stop {
+    /// Holds the outcome of the first offer of the ports, and the source of further signals.
+    Gracefully(PortsOutcome, Ends),
+    /// A second signal has arrived during that offer.
+    AtOnce,
+}
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Claim systemd's sockets before this process opens any of its own.
     tribune_os::net::activation::listeners();
@@ -119,65 +128,87 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let result = runtime()?.block_on(async {
         // Catch SIGUSR1, which would otherwise end the process. Existing logrotate rules for
         // Traefik and nginx send it.
-        let _log_rotation_signals = signal(SignalKind::user_defined1()).map_err(signal_failure)?;
+        let _log_rotation_signals = signal(SignalKind::user_defined1()).map_err(io_failure)?;
         let observers = status::Observers::default();
         let data_dir = flags.given("data-dir").map(PathBuf::from);
         let mut balancing = Balancing::start(client, configs, data_dir, observers.clone()).await?;
 
-        let serving = async {
-            print_addresses(&balancing.running)?;
-            if let Some(address) = flags.text("status-listen") {
-                let listener = listen_for_status(&mut balancing.running, address).await?;
-                balancing.status_server.spawn(boxed(async move {
-                    status::serve(listener, observers, &telemetry).await
-                }));
-            }
-            balancing.running.close_unused_ports();
-
-            reload_until_stopped(flags, &mut balancing).await
-        };
-        let mut stop_signals = match serving.await {
-            Ok(stop_signals) => stop_signals,
+        let serve_status =
+            |listener| boxed(async move { status::serve(listener, observers, &telemetry).await });
+        match serve(flags, &mut balancing, serve_status).await {
+            Ok(Stop::Gracefully(ports, mut stop_signals)) => tokio::select! {
+                () = balancing.stop_gracefully(ports) => return Ok(()),
+                () = stop_signals.next() => {}
+            },
+            Ok(Stop::AtOnce) => {}
             Err(failure) => {
                 // Without an orderly stop, the servers would go on waiting for reports.
                 balancing.stop().await;
                 return Err(failure);
             }
-        };
-
-        // A second signal ends the process without waiting for open requests.
-        tokio::select! {
-            () = balancing.stop_gracefully() => Ok(()),
-            () = stop_signals.next() => {
-                log.flush();
-                std::process::exit(1);
-            }
         }
+        // A second signal ends the process without waiting for open requests.
+        log.flush();
+        std::process::exit(1);
     });
     log.flush();
     result
 }
 
-/// Applies the configuration again whenever that is needed, until the first signal to stop. Returns
-/// the source of further such signals.
-async fn reload_until_stopped(flags: &Parsed, balancing: &mut Balancing) -> Result<Ends, Failure> {
+/// Opens the status port, and applies the configuration again whenever that is needed, until a
+/// signal tells the process to stop. The signal is ignored if a new process has asked for the ports
+/// but fails to serve them.
+async fn serve(
+    flags: &Parsed,
+    balancing: &mut Balancing,
+    serve_status: impl FnOnce(TcpListener) -> Task<()>,
+) -> Result<Stop, Failure> {
     let errors = BackgroundErrors::start()?;
-    let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
-    let mut stop_signals = Ends::listen().map_err(signal_failure)?;
+    let mut reload_signals = signal(SignalKind::hangup()).map_err(io_failure)?;
+    let mut stop_signals = Ends::listen().map_err(io_failure)?;
+    print_addresses(&balancing.running)?;
+    let mut status_port = pin!(balancing.open_status_port(flags.text("status-listen")));
+    // This is taken once `status_port` has completed.
+    let mut serve_status = Some(serve_status);
     loop {
         let new_configs = tokio::select! {
+            socket = &mut status_port, if serve_status.is_some() => {
+                if let (Some(serve), Some(socket)) = (serve_status.take(), socket?) {
+                    let listener = balancing.listen_for_status(socket).map_err(io_failure)?;
+                    balancing.status_server.spawn(serve(listener));
+                }
+                balancing.running.release_predecessors().await;
+                balancing.running.close_unused_ports();
+                continue;
+            }
             _ = reload_signals.recv() => settings::read(flags),
             location = balancing.wait_for_new_location() => {
                 balancing.location = location;
                 Ok(balancing.configs.clone())
             }
-            () = stop_signals.next() => return Ok(stop_signals),
+            () = stop_signals.next() => {
+                let ports = tokio::select! {
+                    ports = balancing.running.offer_ports() => ports,
+                    () = stop_signals.next() => return Ok(Stop::AtOnce),
+                };
+                if ports != PortsOutcome::SuccessorFailed {
+                    return Ok(Stop::Gracefully(ports, stop_signals));
+                }
+                tracing::warn!("the load balancer keeps serving; to stop it, send another signal");
+                continue;
+            }
         };
         let outcome = match new_configs {
             Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
             Err(failure) => Err(failure),
         };
-        balancing.running.close_unused_ports();
+        let has_started = serve_status.is_none();
+        if has_started {
+            if outcome.is_ok() {
+                balancing.running.release_predecessors().await;
+            }
+            balancing.running.close_unused_ports();
+        }
         report_reload(&errors, reloaded_part(flags), outcome);
     }
 }
@@ -200,21 +231,8 @@ fn print_addresses(balancers: &LoadBalancers) -> Result<(), Failure> {
     }
 }
 
-fn signal_failure(error: std::io::Error) -> Failure {
+fn io_failure(error: std::io::Error) -> Failure {
     Failure::text(error.to_string())
-}
-
-async fn listen_for_status(
-    balancers: &mut LoadBalancers,
-    address: &str,
-) -> Result<TcpListener, Failure> {
-    let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
-    let listener = balancers
-        .open_status_port(address, PORT_WAIT_AT_START)
-        .await
-        .map_err(failed)?;
-    listener.set_nonblocking(true).map_err(failed)?;
-    TcpListener::from_std(listener).map_err(failed)
 }
 
 /// Names what SIGHUP reloads, for messages.
@@ -322,9 +340,44 @@ impl Balancing {
         Some(FileReporter::start(cluster, owner, move || files.clone()))
     }
 
+    /// Returns a future that opens the status port at `address`, if there is one.
+    ///
+    /// An earlier version cannot hand over its ports. It closes the balancers' ports at once, but
+    /// keeps the status port until it has drained. So the future also waits for the drain time.
+    fn open_status_port(
+        &self,
+        address: Option<&str>,
+    ) -> impl Future<Output = Result<Option<std::net::TcpListener>, Failure>> + use<> {
+        let balancers = self.configs.iter().map(BalancerConfig::balancer);
+        let drain_times = balancers.map(|balancer| balancer.drain_timeout.to_std());
+        let time_max = PORT_WAIT_AT_START + drain_times.max().unwrap_or_default();
+        let opening = address.map(|address| {
+            let port = self.running.open_status_port(address.to_owned(), time_max);
+            (address.to_owned(), port)
+        });
+        async move {
+            let Some((address, port)) = opening else {
+                return Ok(None);
+            };
+            let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
+            port.map_err(failed)?.await.map(Some).map_err(failed)
+        }
+    }
+
+    /// Returns a listener for the status port, and keeps its socket for a handover.
+    fn listen_for_status(&mut self, socket: std::net::TcpListener) -> std::io::Result<TcpListener> {
+        socket.set_nonblocking(true)?;
+        self.running.set_status_socket(socket.try_clone()?);
+        TcpListener::from_std(socket)
+    }
+
     /// Serves until a new process has the ports or the open connections have ended, and then stops.
-    async fn stop_gracefully(mut self) {
-        if self.running.wind_down().await == PortsOutcome::HandedOver {
+    /// `ports` is the outcome of the first offer of the ports.
+    async fn stop_gracefully(mut self, mut ports: PortsOutcome) {
+        if ports != PortsOutcome::HandedOver {
+            ports = self.running.wind_down().await;
+        }
+        if ports == PortsOutcome::HandedOver {
             self.status_server.shutdown().await;
         }
         self.stop().await;

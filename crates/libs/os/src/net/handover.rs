@@ -4,8 +4,8 @@
 //! stopping process connects there. On Linux the name is abstract, so it belongs to the same
 //! network namespace as the port. Elsewhere it is a file in the temporary directory.
 //!
+//! The stopping process sends the sockets with one byte, and serves until it gets a byte back.
 //! Invariant: sockets pass only between processes of the same user.
-//!
 //! Source: the manual page unix(7), on `SCM_RIGHTS`.
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use rustix::io::{FdFlags, fcntl_setfd};
-use tokio::io::Interest;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{UnixListener, UnixStream};
 
 /// The most descriptors that Linux accepts in one message.
@@ -42,16 +42,17 @@ impl Successor {
         Ok(Successor { listener, path })
     }
 
-    /// Waits for the stopping process, and returns all the sockets that it sends. The caller must
-    /// limit the wait.
+    /// Waits for the stopping process, and returns it with all the sockets that it sends. The
+    /// caller must limit the wait.
     ///
     /// # Errors
     /// If the sender belongs to another user, or its message cannot be read.
-    pub async fn receive(&self) -> io::Result<Vec<TcpListener>> {
+    pub async fn receive(&self) -> io::Result<(Predecessor, Vec<TcpListener>)> {
         let (stream, _) = self.listener.accept().await?;
         check_same_user(&stream)?;
         let reading = || read_sockets(&stream);
-        stream.async_io(Interest::READABLE, reading).await
+        let (has_routes, sockets) = stream.async_io(Interest::READABLE, reading).await?;
+        Ok((Predecessor { stream, has_routes }, sockets))
     }
 }
 
@@ -63,17 +64,44 @@ impl Drop for Successor {
     }
 }
 
-/// Sends all of `sockets` to a process that waits for any of them. Returns false if there is no
+/// The process that has sent its sockets, and still serves them. Dropping this value tells that
+/// process that its successor has failed.
+pub struct Predecessor {
+    stream: UnixStream,
+    /// True if the process has routes, so that its successor must not serve without any.
+    pub has_routes: bool,
+}
+
+impl Predecessor {
+    /// Tells the process that its successor serves the sockets, so that it can stop.
+    pub async fn release(mut self) {
+        // The write fails only if the process has stopped waiting.
+        let _ = self.stream.write_all(&[1]).await;
+    }
+}
+
+/// Sockets that a successor has received, but may not be serving yet.
+pub struct Offer(UnixStream);
+
+impl Offer {
+    /// Returns true once the successor serves the sockets, and false if it gives up or dies. The
+    /// caller must limit the wait.
+    pub async fn is_accepted(mut self) -> bool {
+        self.0.read_u8().await.is_ok()
+    }
+}
+
+/// Sends all of `sockets` to a process that waits for any of them. Returns `None` if there is no
 /// such process. The sockets stay open in this process too.
-pub async fn offer(sockets: &[&TcpListener]) -> bool {
+pub async fn offer(sockets: &[&TcpListener], has_routes: bool) -> Option<Offer> {
     for socket in sockets {
         if let Ok(address) = socket.local_addr()
-            && send(address, sockets).await.is_ok()
+            && let Ok(offer) = send(address, sockets, has_routes).await
         {
-            return true;
+            return Some(offer);
         }
     }
-    false
+    None
 }
 
 /// True if a socket that is bound to one of these addresses can serve the other. The wildcards
@@ -83,24 +111,28 @@ pub fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && (one.ip() == other.ip() || are_wildcards)
 }
 
-async fn send(address: SocketAddr, sockets: &[&TcpListener]) -> io::Result<()> {
+async fn send(
+    address: SocketAddr,
+    sockets: &[&TcpListener],
+    has_routes: bool,
+) -> io::Result<Offer> {
     let stream = UnixStream::connect(meeting_point(address)).await?;
     check_same_user(&stream)?;
     let descriptors: Vec<RawFd> = sockets.iter().map(|socket| socket.as_raw_fd()).collect();
-    // Descriptors can only travel with at least one byte of data. The connection is new, so its
-    // buffer has room.
+    // The connection is new, so its buffer has room.
     sendmsg::<()>(
         stream.as_raw_fd(),
-        &[IoSlice::new(&[0])],
+        &[IoSlice::new(&[u8::from(has_routes)])],
         &[ControlMessage::ScmRights(&descriptors)],
         MsgFlags::empty(),
         None,
     )?;
-    Ok(())
+    Ok(Offer(stream))
 }
 
+/// Returns whether the sender has routes, and its sockets.
 #[expect(unsafe_code, reason = "nix returns received descriptors as numbers")]
-fn read_sockets(stream: &UnixStream) -> io::Result<Vec<TcpListener>> {
+fn read_sockets(stream: &UnixStream) -> io::Result<(bool, Vec<TcpListener>)> {
     let mut byte = [0];
     let mut data = [IoSliceMut::new(&mut byte)];
     let mut control = nix::cmsg_space!([RawFd; SOCKETS_MAX]);
@@ -121,7 +153,7 @@ fn read_sockets(stream: &UnixStream) -> io::Result<Vec<TcpListener>> {
     for socket in &sockets {
         fcntl_setfd(socket, FdFlags::CLOEXEC)?;
     }
-    Ok(sockets)
+    Ok((byte != [0], sockets))
 }
 
 fn check_same_user(stream: &UnixStream) -> io::Result<()> {
@@ -162,16 +194,34 @@ mod tests {
     async fn a_successor_that_waits_for_one_port_gets_all_with_their_waiting_clients() {
         let old = ["127.0.0.1:0"; 2].map(|address| TcpListener::bind(address).unwrap());
         let addresses = old.each_ref().map(|socket| socket.local_addr().unwrap());
-        assert!(!offer(&old.each_ref()).await, "nobody is waiting yet");
+        let early_offer = offer(&old.each_ref(), false).await;
+        assert!(early_offer.is_none(), "nobody is waiting yet");
 
         let successor = Successor::announce(addresses[1]).unwrap();
         let client = TcpStream::connect(addresses[0]).unwrap();
-        assert!(offer(&old.each_ref()).await);
+        assert!(offer(&old.each_ref(), false).await.is_some());
         drop(old);
-        let new = successor.receive().await.unwrap();
+        let (_, new) = successor.receive().await.unwrap();
         let received: Vec<_> = new.iter().flat_map(TcpListener::local_addr).collect();
         assert_eq!(received, addresses);
         assert_eq!(new[0].accept().unwrap().1, client.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn an_offer_is_accepted_only_if_the_successor_says_so() {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let successor = Successor::announce(socket.local_addr().unwrap()).unwrap();
+        for (has_routes, is_serving) in [(true, false), (false, true)] {
+            let offer = offer(&[&socket], has_routes).await.unwrap();
+            let (predecessor, _) = successor.receive().await.unwrap();
+            assert_eq!(predecessor.has_routes, has_routes);
+            if is_serving {
+                predecessor.release().await;
+            } else {
+                drop(predecessor);
+            }
+            assert_eq!(offer.is_accepted().await, is_serving);
+        }
     }
 
     #[test]

@@ -175,7 +175,8 @@ fn a_separate_balancer_that_cannot_open_its_status_port_withdraws_its_report() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let listen = format!("-listen={address}");
     let status = format!("-status-listen={}", taken.local_addr().expect("an address"));
-    let mut lb = start_lb(agent.http, &["-service=web", &listen, &status]);
+    let flags = ["-service=web", "-drain-timeout=1s", &listen, &status];
+    let mut lb = start_lb(agent.http, &flags);
     let is_known = || {
         let reports = agent.get("/v1/status/activity")?;
         Ok(reports.contains(&address.to_string()))
