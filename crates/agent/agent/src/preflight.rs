@@ -159,7 +159,8 @@ fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failu
     Ok(warnings)
 }
 
-/// Loads the files that load balancers name. Returns a warning for each that cannot be read here.
+/// Loads the files that load balancers name. Returns a warning for each that cannot be read here,
+/// and for a CA file without a certificate.
 ///
 /// # Errors
 /// If a file can be read, but is invalid.
@@ -181,11 +182,13 @@ pub fn check_balancer_files(
             .collect();
         if is_readable_or_warn(files, &mut warnings) {
             load_balancers::plain::tls_configs(balancer)?;
+            warnings.extend(load_balancers::ca_file::warning(balancer));
         }
     }
     for front_door in front_doors {
         if is_readable_or_warn(tribune_front_door::files(front_door), &mut warnings) {
             tribune_front_door::check(front_door)?;
+            warnings.extend(load_balancers::ca_file::warning(&front_door.balancer));
         }
     }
     Ok(warnings)

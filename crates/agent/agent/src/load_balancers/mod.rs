@@ -7,6 +7,7 @@
 //! Invariants: a reload keeps a port open if the new configuration also has it, even for another
 //! balancer. A balancer that is stopped first completes the requests in progress.
 
+pub(crate) mod ca_file;
 mod draining;
 mod front_door;
 mod health_port;
@@ -212,6 +213,9 @@ impl LoadBalancers {
         let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
             None
         } else {
+            if let Some(warning) = ca_file::warning(config.balancer()) {
+                tracing::warn!("{warning}");
+            }
             let balancer = running.map(|running| &running.balancer);
             Some(PreparedSettings::new(&config, &location, &self.api, balancer).await?)
         };

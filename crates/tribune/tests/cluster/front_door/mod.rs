@@ -445,3 +445,24 @@ fn validate_checks_the_file_of_a_balancer() {
         assert!(said.contains(expected_text), "{said}");
     }
 }
+
+#[test]
+fn a_ca_file_without_a_certificate_causes_a_warning() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let dir = temp_dir();
+    let file = dir.path().join("front-door.hcl");
+    let ca_file = dir.path().join("ca.pem");
+    std::fs::write(&ca_file, "not a certificate").unwrap();
+    let warning = "ca.pem\" contains no certificate";
+    for kind in ["routes_from_tags = true", "service = \"web\""] {
+        let address = new_address();
+        let tls = format!("instance_tls = true, instance_ca_file = {ca_file:?}");
+        let block = format!("load_balancer {{ listen = \"{address}\", {kind}, {tls} }}");
+        std::fs::write(&file, block).unwrap();
+        let (code, said) = run(&["validate", file.to_str().unwrap()]);
+        assert!(code == Some(0) && said.contains(warning), "{said}");
+        let mut lb = start_lb(agent.http, &[&format!("-config-file={}", file.display())]);
+        lb.wait_for_log("contains no certificate")
+            .expect("a warning");
+    }
+}
