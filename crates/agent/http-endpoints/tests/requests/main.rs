@@ -14,6 +14,7 @@ mod bodies;
 mod events;
 mod feed;
 mod fields;
+mod front_doors;
 mod logged;
 mod memory;
 mod metrics;

@@ -1,6 +1,7 @@
 //! A cluster in memory whose servers answer as a test says.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tribune_cluster::relay::RelayedRequest;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
@@ -18,6 +19,8 @@ pub struct ScriptedCluster {
     pub inner: MemoryCluster,
     /// The outcome of every call to a server.
     pub on_call: CallScript,
+    /// How long every call to a server takes. Set this only if the clock is paused.
+    pub call_time: Duration,
     /// The outcome of every signal to the leader.
     pub on_signal: SignalOutcome,
     /// The signals so far.
@@ -35,6 +38,7 @@ impl Default for ScriptedCluster {
         ScriptedCluster {
             inner: MemoryCluster::new(),
             on_call: Box::new(|_| Err(ClusterError::UnknownRequest)),
+            call_time: Duration::ZERO,
             on_signal: SignalOutcome::Done,
             signals: Mutex::default(),
             relayed: Mutex::default(),
@@ -94,7 +98,12 @@ impl Cluster for ScriptedCluster {
         _: ServerCall,
         caller: Caller,
     ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
-        Box::pin(async move { (self.on_call)(&caller) })
+        Box::pin(async move {
+            if !self.call_time.is_zero() {
+                let _ = tokio::time::timeout(self.call_time, std::future::pending::<()>()).await;
+            }
+            (self.on_call)(&caller)
+        })
     }
 }
 

@@ -466,3 +466,27 @@ fn a_ca_file_without_a_certificate_causes_a_warning() {
             .expect("a warning");
     }
 }
+
+#[test]
+fn validate_names_the_block_of_a_mistake_once() {
+    let dir = temp_dir();
+    let file = dir.path().join("front-door.hcl");
+    let ca_file = dir.path().join("damaged.pem");
+    let pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    std::fs::write(&ca_file, pem).unwrap();
+    let acme = format!(
+        "acme {{ directory = \"https://127.0.0.1:1/dir\", email = \"ops@example.org\", \
+         accept_terms = true, ca_file = {ca_file:?} }}"
+    );
+    let listener = r#"listeners = [{ name = "https", listen = ":443", protocol = "https" }]"#;
+    let routes = r#"routes_from_tags = true, allowed_hosts = ["*.example.org"]"#;
+    let block = format!("load_balancer {{\n{listener}\n{routes}\n{acme}\n}}");
+    std::fs::write(&file, block).unwrap();
+    let (code, said) = run(&["validate", file.to_str().unwrap()]);
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("failed: load_balancer: acme.ca_file"),
+        "{said}"
+    );
+    assert_eq!(said.matches("load_balancer:").count(), 1, "{said}");
+}
