@@ -100,7 +100,8 @@ impl RemoteAgent {
         }
     }
 
-    /// Switches to each new token in the client's token file. Returns only if there is no file.
+    /// Switches to each new token in the client's token file that passes its check. Returns only if
+    /// there is no file.
     pub async fn follow_token_file(&self) {
         while self.token.has_file() {
             tokio::time::sleep(TOKEN_FILE_PAUSE).await;
@@ -153,7 +154,7 @@ impl AgentApi for RemoteAgent {
     }
 }
 
-/// Call this after a request has been denied. Returns true if the token has been replaced since
+/// Looks for a new token after a denied request. Returns true if the token has been replaced since
 /// `seen` last noticed a change. The denial then concerns the old token, and can be ignored.
 pub(crate) async fn has_new_token(api: &dyn AgentApi, seen: &watch::Receiver<AgentTokens>) -> bool {
     api.refresh_token().await;

@@ -13,7 +13,7 @@ use tribune_edge::{CatalogWatch, Edge};
 
 use crate::agent_api::AgentApi;
 use crate::identity::Identity;
-use crate::instances::{self, InstanceSink};
+use crate::instances::{self, InstanceSink, Source};
 use crate::mesh_instances;
 use crate::saved::SavedCatalog;
 use crate::update_failures::UpdateFailures;
@@ -62,15 +62,22 @@ async fn follow(
         wait_for_certificate(identities).await;
         mesh_instances::follow(source, api, catalog_watch, failures).await;
     } else if let Some(saved) = saved {
-        let sink = saved.record(source, catalog_watch);
-        let following = async {
-            api.wait_for_own_services().await;
-            instances::follow(source, api, &sink, failures).await;
-        };
+        let sink = saved.recording_sink(source, catalog_watch);
+        let following = follow_outside_mesh(source, api, &sink, failures);
         tokio::join!(following, sink.restore_if_unanswered());
     } else {
-        instances::follow(source, api, catalog_watch, failures).await;
+        follow_outside_mesh(source, api, catalog_watch, failures).await;
     }
+}
+
+async fn follow_outside_mesh(
+    source: &Source,
+    api: &dyn AgentApi,
+    sink: &dyn InstanceSink,
+    failures: &UpdateFailures,
+) {
+    api.wait_for_own_services().await;
+    instances::follow(source, api, sink, failures).await;
 }
 
 /// Waits until the load balancer's current mesh identity has a certificate, or until there is no

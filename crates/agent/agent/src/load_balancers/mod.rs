@@ -443,8 +443,8 @@ impl LoadBalancers {
         }
     }
 
-    /// Call this before the agent leaves its cluster. That removes the agent's services from the
-    /// catalog, although the front doors must serve them until they have drained.
+    /// Makes the front doors keep their current routes. Call this before the agent leaves its
+    /// cluster, which removes its services from the catalog while the front doors still serve them.
     pub fn freeze_routes(&mut self) {
         for running in &mut self.running {
             if let Some(front_door) = running.balancer.as_front_door() {

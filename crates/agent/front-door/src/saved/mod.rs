@@ -67,6 +67,8 @@ struct State {
     next_query: u64,
     is_changed: bool,
     is_closed: bool,
+    /// What had not been written when the copy was closed.
+    last_change: Option<(PathBuf, Contents)>,
 }
 
 impl SavedCatalog {
@@ -185,8 +187,12 @@ impl SavedCatalog {
         self.0.urgent.notify_one();
     }
 
-    /// Returns a sink that records the answers to the query `source`, and passes them to `sink`.
-    pub fn record<'a>(&'a self, source: &Source, sink: &'a dyn InstanceSink) -> RecordingSink<'a> {
+    /// Wraps `sink`, so that the answers to the query `source` are also saved.
+    pub fn recording_sink<'a>(
+        &'a self,
+        source: &Source,
+        sink: &'a dyn InstanceSink,
+    ) -> RecordingSink<'a> {
         let query = Query::of(source);
         let mut state = self.state();
         state.next_query += 1;
@@ -208,7 +214,7 @@ impl SavedCatalog {
     /// Makes `keep_writing` save the last changes and return. Later changes are not saved, because
     /// a stopping agent removes its own services from the catalog.
     pub fn close(&self) {
-        self.state().is_closed = true;
+        self.state().close();
         self.0.changed.notify_one();
         self.0.urgent.notify_one();
     }
@@ -266,8 +272,17 @@ impl SavedCatalog {
 }
 
 impl State {
+    /// Fixes the contents of the last write, which may have to wait for a slow disk.
+    fn close(&mut self) {
+        self.last_change = self.take_change();
+        self.is_closed = true;
+    }
+
     /// Returns what to write and where, if anything has changed since the previous call.
     fn take_change(&mut self) -> Option<(PathBuf, Contents)> {
+        if self.is_closed {
+            return self.last_change.take();
+        }
         if !std::mem::take(&mut self.is_changed) {
             return None;
         }

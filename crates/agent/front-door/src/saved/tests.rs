@@ -129,7 +129,7 @@ async fn a_query_gets_its_saved_instances_only_while_the_agent_is_silent() {
     let source = Source::default();
     let first_run = SavedCatalog::open(dir.path(), LISTENER).await;
     let first_backend = Backend::default();
-    let first_sink = first_run.record(&source, &first_backend);
+    let first_sink = first_run.recording_sink(&source, &first_backend);
     first_sink.set_rows(vec![instance(80)], &BTreeSet::new());
     restart(&first_run, dir.path()).await;
 
@@ -141,7 +141,7 @@ async fn a_query_gets_its_saved_instances_only_while_the_agent_is_silent() {
     for (agent, expected) in [(stays_silent, &[80][..]), (answers, &[81]), (refuses, &[])] {
         let saved = SavedCatalog::open(dir.path(), LISTENER).await;
         let backend = Backend::default();
-        let sink = saved.record(&source, &backend);
+        let sink = saved.recording_sink(&source, &backend);
         agent(&sink);
         tokio::time::pause();
         sink.restore_if_unanswered().await;
@@ -149,4 +149,21 @@ async fn a_query_gets_its_saved_instances_only_while_the_agent_is_silent() {
         assert_eq!(*backend.0.borrow(), expected);
         assert_eq!(saved.is_in_use(), expected == [80]);
     }
+}
+
+#[tokio::test]
+async fn changes_after_the_signal_to_stop_are_not_saved_even_if_the_disk_is_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    let saved = SavedCatalog::open(dir.path(), LISTENER).await;
+    let backend = Backend::default();
+    let sink = saved.recording_sink(&Source::default(), &backend);
+    sink.set_rows(vec![instance(80)], &BTreeSet::new());
+    record_web(&saved);
+    saved.close();
+    saved.update_tagged(vec![("web".to_owned(), Vec::new())]);
+    drop(sink);
+
+    let saved = restart(&saved, dir.path()).await;
+    assert_eq!(saved.restore_tagged(&selection()).unwrap().len(), 1);
+    assert_eq!(saved.state().unclaimed.len(), 1);
 }

@@ -29,8 +29,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&list, api.layout(&call.params)))
 }
 
-/// Returns the activities that `caller` may see, or only those of one `service`. If no server
-/// answers within `wait_max`, the list has only the agent's own activities.
+/// Returns the activities that `caller` may see, optionally limited to one `service`. If no server
+/// answers within `wait_max`, the list contains only the agent's own activities.
 pub async fn gather(
     api: &Api,
     caller: &Caller,
