@@ -222,6 +222,8 @@ struct Statistics {
     failures_in_a_row: AtomicU32,
     /// How many times the instance has been ejected since its last successful request.
     ejections: AtomicU32,
+    /// When the latest ejection began, and when it ends.
+    ejected_at_ms: AtomicU64,
     ejected_until_ms: AtomicU64,
     /// When the instance stopped receiving requests: its first ejection since the last success, or
     /// the moment when it became critical or was drained.
@@ -341,10 +343,22 @@ impl Target {
         let earlier_ejections = statistics.ejections.fetch_add(1, Relaxed);
         let factor = 2_u32.pow(earlier_ejections.min(DOUBLINGS_MAX));
         let time = (EJECTED_FIRST * factor).min(EJECTED_MAX);
+        statistics.ejected_at_ms.store(to_ms(now), Relaxed);
         statistics
             .ejected_until_ms
             .store(to_ms(now + time), Relaxed);
         time
+    }
+
+    /// Ends an ejection early, because a request that was sent at `sent_at` has succeeded. An
+    /// ejected instance gets requests if no other instance can take them.
+    ///
+    /// A request from before the ejection proves nothing, because a stopping instance completes it.
+    pub fn readmit(&self, sent_at: Duration) {
+        let statistics = &self.statistics;
+        if self.is_ejected(sent_at) && statistics.ejected_at_ms.load(Relaxed) < to_ms(sent_at) {
+            statistics.ejected_until_ms.store(0, Relaxed);
+        }
     }
 
     /// Returns true while the instance is excluded from requests because it has failed.
@@ -362,8 +376,8 @@ impl Target {
         self.statistics.open.load(Relaxed)
     }
 
-    /// Returns true if the instance has `open_max` requests in progress. Tunnels do not count,
-    /// because they may stay open and idle for days.
+    /// Returns true if the instance has `open_max` requests in progress. Long-lived ones do not
+    /// count, because they may stay open and idle for days.
     pub(crate) fn is_full(&self, open_max: u32) -> bool {
         let long_lived = self.statistics.long_lived.load(Relaxed);
         self.open().saturating_sub(long_lived) >= open_max
@@ -561,6 +575,17 @@ mod tests {
             [SECOND / 4, SECOND * 3 / 4].map(Into::into)
         );
         assert_eq!(target.status(1, 6 * SECOND, "").out, "");
+    }
+
+    #[test]
+    fn only_a_request_from_during_an_ejection_ends_it() {
+        let target = Target::new(Instance::default(), Duration::ZERO);
+        target.learn(RequestResult::Unreachable, 2 * SECOND);
+        let soon_after = 2 * SECOND + Duration::from_millis(10);
+        target.readmit(SECOND);
+        assert!(target.is_ejected(soon_after));
+        target.readmit(soon_after);
+        assert_eq!(target.status(1, soon_after, "").out, "");
     }
 
     #[test]

@@ -256,6 +256,7 @@ async fn connect(
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);
                 target.learn(RequestResult::Good, connected_at);
+                target.readmit(now);
                 tracing::debug!(
                     %client,
                     service = service.name,

@@ -482,6 +482,9 @@ fn record_outcome(
     if matches!(verdict, RequestResult::Good) && sent.as_ref().is_ok_and(proves_protocol) {
         target.add_protocol(is_http2);
     }
+    if verdict == RequestResult::Good {
+        target.readmit(sent_at);
+    }
     target.add_latency(now.saturating_sub(sent_at), now);
     if let Some(ejection_time) = target.learn(verdict, now) {
         target.set_reason(reason);
