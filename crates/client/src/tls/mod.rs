@@ -236,6 +236,12 @@ impl Credentials {
         }
     }
 
+    /// True if a CA is configured, but its files contain no certificate.
+    #[cfg(feature = "internals")]
+    pub fn trusts_no_server(&self) -> bool {
+        self.roots.as_ref().is_some_and(RootCertStore::is_empty)
+    }
+
     /// Returns the configured root certificates, or the system's if none are configured.
     ///
     /// # Errors

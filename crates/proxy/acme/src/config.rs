@@ -74,8 +74,11 @@ impl Config {
             ..TlsFiles::default()
         })
         .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
-        let trusts_no_ca = || trusted.trusted_roots().is_ok_and(|roots| roots.is_empty());
-        let empty_ca_file = acme.ca_file.clone().filter(|_| trusts_no_ca());
+        let empty_ca_file = if trusted.trusts_no_server() {
+            acme.ca_file.clone()
+        } else {
+            None
+        };
         let traefik_file = acme
             .traefik_file
             .as_ref()

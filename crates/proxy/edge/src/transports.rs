@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rustls::pki_types::ServerName;
 use tribune_balancer::LoadBalancer;
 use tribune_base::file_stamp::FileStamp;
-use tribune_client::tls::{Credentials, TlsError, TlsFiles, roots};
+use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_routes::model::CallOptions;
 use tribune_routes::settings::Settings;
 
@@ -49,13 +49,15 @@ impl Transports {
             if server_name.is_some_and(|text| ServerName::try_from(text).is_err()) {
                 return Err(TransportError::ServerName(name.clone()));
             }
-            if options.ca_file.as_deref().is_some_and(has_no_certificate) {
+            if !options.has_files() {
+                continue;
+            }
+            let files = LoadedFiles::load(FileNames::of(options), balancer)
+                .map_err(|error| TransportError::Files(name.clone(), error))?;
+            if options.ca_file.is_some() && files.credentials.trusts_no_server() {
                 return Err(TransportError::NoCa(name.clone()));
             }
-            if options.has_files() {
-                let files = LoadedFiles::load(FileNames::of(options), balancer);
-                loaded.push(files.map_err(|error| TransportError::Files(name.clone(), error))?);
-            }
+            loaded.push(files);
         }
         Ok(Transports(loaded))
     }
@@ -76,15 +78,6 @@ impl Transports {
             .iter()
             .map(|loaded| (&loaded.names, loaded.stamps.as_slice()))
     }
-}
-
-/// False if the file cannot be read, because loading it reports that with the reason.
-fn has_no_certificate(ca_file: &str) -> bool {
-    let files = TlsFiles {
-        ca_file: Some(ca_file.into()),
-        ..TlsFiles::default()
-    };
-    matches!(roots(&files), Ok(Some(roots)) if roots.is_empty())
 }
 
 impl LoadedFiles {

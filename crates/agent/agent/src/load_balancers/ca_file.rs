@@ -2,7 +2,7 @@
 //! balancer works with it until a route connects to an instance over TLS.
 
 use tribune_balancer::LoadBalancer;
-use tribune_client::tls::{TlsFiles, roots};
+use tribune_client::tls::{Credentials, TlsFiles};
 
 /// Returns a warning if the balancer's CA file can be read, but makes it trust no instance.
 pub fn warning(balancer: &LoadBalancer) -> Option<String> {
@@ -15,8 +15,8 @@ pub fn warning(balancer: &LoadBalancer) -> Option<String> {
         ..TlsFiles::default()
     };
     // The balancer itself reports a file that is unreadable or has an invalid certificate.
-    let trusted = roots(&files).ok()??;
-    trusted.is_empty().then(|| {
+    let credentials = Credentials::load(&files).ok()?;
+    credentials.trusts_no_server().then(|| {
         format!(
             "load_balancer: instance_ca_file {path:?} contains no certificate, so TLS connections \
              to instances will fail with an unknown issuer: use a CA certificate in PEM format"
