@@ -2,6 +2,7 @@
 //! and from the tags of services. The HTTP API, the status page and the metrics use these reports.
 //! `Observer::explain` also simulates a request, to tell an operator what would happen to it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use tribune_acme::{CertificateFile, CertificateStatus};
@@ -15,7 +16,7 @@ use tribune_outcomes::balancer::{BalancerState, CertificateTrouble};
 use tribune_outcomes::{Cause, Failure};
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow, StepRow};
 use tribune_routes::inquiry::Site;
-use tribune_routes::model::{Action, Origin, Route, Step, Transport};
+use tribune_routes::model::{Action, BackendKey, Origin, Route, Step, Transport};
 use tribune_routes::report::{
     CertificateRow, Health, ListenerRow, RouteMetrics, RoutesQuery, RoutesReport, UrlReport,
     is_ejected,
@@ -183,15 +184,13 @@ impl Observer {
         let routes = routes.into_iter().skip(query.offset).take(limit).collect();
         warnings.truncate(limit);
         certificates.truncate(limit);
-        let listener = |(name, address): &(String, SocketAddr)| ListenerRow {
-            name: name.clone(),
-            address: address.to_string(),
-        };
-        let listeners = self.listeners.iter().map(listener).collect();
-        let problems = self.problems();
+        let of_listeners = table.all_listener_steps().iter().map(|own| &own.steps);
+        let of_routes = table.entries().map(|entry| &entry.route.steps);
+        let mut problems = self.problems();
+        problems.extend(self.missing_error_pages(of_listeners.chain(of_routes).flatten()));
         RoutesReport {
             site: Site::default(),
-            listeners,
+            listeners: self.listener_rows(&table),
             problems,
             routes,
             route_count,
@@ -199,6 +198,39 @@ impl Observer {
             warning_count,
             certificates,
         }
+    }
+
+    fn listener_rows(&self, table: &Table) -> Vec<ListenerRow> {
+        let row = |(name, address): &(String, SocketAddr)| {
+            let steps = table.listener_steps(name).into_iter();
+            ListenerRow {
+                name: name.clone(),
+                address: address.to_string(),
+                steps: steps
+                    .flat_map(|own| &own.steps)
+                    .map(Step::to_string)
+                    .collect(),
+            }
+        };
+        self.listeners.iter().map(row).collect()
+    }
+
+    /// Returns a problem for each service that should serve error pages for one of `steps`, but has
+    /// no usable instance.
+    fn missing_error_pages<'a>(&self, steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+        let backends: BTreeSet<&BackendKey> = steps
+            .filter(|step| matches!(step, Step::ErrorPages(_)))
+            .filter_map(Step::backend)
+            .collect();
+        backends
+            .into_iter()
+            .filter(|key| !self.has_usable_instance(key))
+            .map(|key| format!("no error pages are shown, because {key} has no instance"))
+            .collect()
+    }
+
+    fn has_usable_instance(&self, backend: &BackendKey) -> bool {
+        self.edge.instances(backend).iter().any(may_get_requests)
     }
 
     /// Returns `question` as the routes would see it. The forwarding headers count only if a
@@ -267,6 +299,8 @@ impl Observer {
             self.add_backends(&mut report, route, question.split_url().host);
             let missing_server = self.missing_auth_server(&table, &explanation.listener, route);
             report.obstacle = missing_server.unwrap_or_default();
+            let steps = table.steps(&explanation.listener, route);
+            report.problems.extend(self.missing_error_pages(steps));
         }
         // A request whose route depends on service tags waits a limited time for the first read of
         // the catalog, and then gets a 503.
@@ -337,7 +371,7 @@ impl Observer {
     fn missing_auth_server(&self, table: &Table, listener: &str, route: &Route) -> Option<String> {
         let logins = table.steps(listener, route).filter(|step| step.is_login());
         let mut servers = logins.filter_map(Step::backend);
-        let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
+        let missing = servers.find(|key| !self.has_usable_instance(key))?;
         Some(format!(
             "503, because the authentication service {missing} has no instance"
         ))

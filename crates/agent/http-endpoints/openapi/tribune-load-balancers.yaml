@@ -526,6 +526,11 @@ components:
         Address:
           type: string
           description: The host and port.
+        Steps:
+          type: array
+          items:
+            type: string
+          description: The steps of the listener's middlewares. Omitted if it has none.
     FrontDoorRoute:
       type: object
       description: One route of a front door.

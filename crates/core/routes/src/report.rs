@@ -51,6 +51,9 @@ pub struct RoutesReport {
 pub struct ListenerRow {
     pub name: String,
     pub address: String,
+    /// Describes the listener's middlewares, which a request passes before its route's steps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -76,6 +76,10 @@ fn format_report(report: &RoutesReport) -> String {
         text += &line(&format!("Node: {site}"));
     }
     text += &line(&format!("Listeners: {}", listeners.join(", ")));
+    for listener in report.listeners.iter().filter(|row| !row.steps.is_empty()) {
+        let steps = listener.steps.join("; ");
+        text += &line(&format!("Before each route on {}: {steps}", listener.name));
+    }
     for problem in &report.problems {
         text += &line(&format!("Problem: {problem}"));
     }

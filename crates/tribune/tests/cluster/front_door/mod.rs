@@ -188,6 +188,38 @@ fn a_tag_becomes_a_route_that_the_commands_explain() {
 }
 
 #[test]
+fn the_commands_show_a_listeners_middlewares_and_missing_error_pages() {
+    let address = new_address();
+    let block = format!(
+        r#"load_balancer {{
+             middlewares "pages" {{ error_pages = {{ statuses = [503], service = "erors" }} }}
+             listeners = [
+               {{ name = "web", listen = "{address}", protocol = "http", middlewares = ["pages"] }}
+             ]
+             routes = [{{ service = "web" }}]
+           }}"#
+    );
+    let agent = start(&AgentCommand::dev(program_path()).config(&block));
+    register(&agent, &definition("web", instance("web"), &[]));
+    await_answer(address, "/a", "web /a");
+
+    let at = format!("-http-addr={}", agent.http);
+    let problem = "no error pages are shown, because erors has no instance";
+    let (_, routes) = run(&["lb", "routes", &at]);
+    let steps = "Before each route on web: replace 503 with a page from erors";
+    assert!(
+        routes.contains(steps) && routes.contains(problem),
+        "{routes}"
+    );
+    let (_, why) = run(&["why", "url", &at, &format!("http://{address}/a")]);
+    assert!(why.contains(problem), "{why}");
+
+    register(&agent, &definition("erors", instance("erors"), &[]));
+    let has_problem = || Ok(run(&["lb", "routes", &at]).1.contains(problem));
+    wait_until_equal("the problem", &false, has_problem).expect("it ends");
+}
+
+#[test]
 fn why_url_finds_the_instances_of_the_service_that_a_host_names() {
     let address = new_address();
     let block =
