@@ -314,7 +314,7 @@ impl FrontDoor {
 
     /// Returns a channel whose value is true while the load balancer uses any instance with routing
     /// tags. Returns `None` if it takes no routes from tags.
-    pub fn has_tagged_instances(&self) -> Option<watch::Receiver<bool>> {
+    pub fn watch_has_tagged_instances(&self) -> Option<watch::Receiver<bool>> {
         let uses_tags = self.scope.borrow().settings.routes_from_tags;
         uses_tags.then(|| self.progress.has_tagged_instances.subscribe())
     }

@@ -78,8 +78,8 @@ struct Follower<'a> {
     origin: Origin,
     /// When `origin` was last confirmed. Any problem resets this.
     origin_confirmed_at: Option<Instant>,
-    /// True if the next read must not wait for a change. The agent may name its cluster by then, or
-    /// a restore may have ended a doubt, without any change to the instances.
+    /// True if the next read must return at once, even if the instances are unchanged. That repeats
+    /// a failed lookup of the origin, and notices a restore that ends a doubt.
     must_read_again: bool,
 }
 
@@ -205,7 +205,7 @@ impl Follower<'_> {
         };
         let decode_time = decode_start.elapsed();
         let has_instances = !rows.is_empty();
-        if !has_instances && !self.may_remove_all_instances().await {
+        if !has_instances && !self.try_accept_no_instances().await {
             return Some(PAUSE_MAX);
         }
         if answer.is_filtered && rows.is_empty() {
@@ -252,7 +252,7 @@ impl Follower<'_> {
     /// Returns false if the load balancer needs no more updates.
     async fn handle_error(&mut self, error: &tribune_client::Error) -> bool {
         let denial = Denial::of(error);
-        if denial.is_some() && !self.may_remove_all_instances().await {
+        if denial.is_some() && !self.try_accept_no_instances().await {
             return true;
         }
         self.record_failure(cause_of_request(error), error);
@@ -260,8 +260,9 @@ impl Follower<'_> {
         denial.is_none() || self.sink.hide()
     }
 
-    /// Decides whether to believe an agent that shows no instance. If not, this reports why.
-    async fn may_remove_all_instances(&mut self) -> bool {
+    /// Call this when the agent shows no instance. If that can be believed, this forgets the origin
+    /// and returns true. Otherwise it reports the doubt, and schedules another read.
+    async fn try_accept_no_instances(&mut self) -> bool {
         if self.origin.is_known()
             && let Some(doubt) = self.origin.doubt(&self.current_cluster().await)
         {

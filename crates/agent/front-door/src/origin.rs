@@ -6,6 +6,7 @@
 //! Invariant: only that cluster, or one that has been restored from a backup, can take a service's
 //! last instances away. Whatever a new cluster does list is used as usual.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,10 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 /// unknown or temporary cluster, which any other cluster may replace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin(Option<String>);
+
+/// The services that a balancer keeps although the catalog lacks them, each with the cluster that
+/// has last listed it.
+pub(crate) type KeptServices = BTreeMap<String, Origin>;
 
 /// What the agent says about the cluster that it uses now.
 #[derive(Debug)]

@@ -8,6 +8,7 @@
 //! come from the copy on disk. A new, empty cluster removes no routes: see the module `origin`.
 
 use std::collections::{BTreeSet, HashMap};
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use crate::origin::{CurrentCluster, Doubt, Origin};
 use crate::saved::{AGENT_WAIT_MAX, SavedCatalog, TagSelection};
 use crate::update_failures::UpdateFailures;
 
+/// How often an agent that cannot name its cluster is asked again, because it may be upgraded.
+const UPGRADE_CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// The reader of the catalog pauses while this many updates are waiting.
 const QUEUED_EVENTS_MAX: usize = 256;
 /// The longest that this task works before it yields to other tasks.
@@ -79,10 +82,10 @@ struct Follower {
     restore_at: Option<Instant>,
     /// True while `mirror` holds the copy from disk.
     is_restored: bool,
-    /// The cluster from which the routes come. It changes only once `mirror` keeps no service that
-    /// the agent's current cluster lacks.
+    /// The cluster that has listed the services in `mirror`, apart from the kept ones.
     origin: Origin,
-    /// When to ask the agent for its cluster again. `None` while `origin` is that cluster.
+    /// When to ask the agent for its cluster again. That is needed while services are kept, and
+    /// until the agent has named its cluster.
     recheck_at: Option<Instant>,
 }
 
@@ -109,17 +112,18 @@ pub(crate) async fn follow(
 ) {
     let selection = scopes.borrow().selection();
     let saved = progress.saved.as_ref();
-    let saved_origin = saved.and_then(|saved| saved.tagged_origin(&selection));
+    let saved_origins = saved.and_then(|saved| saved.tagged_origins(&selection));
+    let (origin, kept) = saved_origins.unwrap_or_default();
     let mut follower = Follower {
         edge,
         api: api.clone(),
         progress,
-        mirror: Mirror::default(),
+        mirror: Mirror::with_kept(kept),
         routes_kept_until: HashMap::new(),
         is_hidden: false,
         restore_at: Some(Instant::now() + AGENT_WAIT_MAX),
         is_restored: false,
-        origin: saved_origin.unwrap_or_default(),
+        origin,
         recheck_at: None,
     };
     loop {
@@ -177,6 +181,16 @@ pub(crate) async fn follow(
     }
 }
 
+/// Returns an update that removes every service which is not kept. Routes normally outlive a
+/// vanished node for a while, in case its agent is only restarting. Giving changed ACL permissions
+/// as the cause avoids that delay.
+fn empty_snapshot() -> Update {
+    Update {
+        reset: Some(ResetCause::Permissions),
+        ..Update::default()
+    }
+}
+
 async fn sleep_until_or_forever(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
@@ -189,14 +203,7 @@ impl Follower {
     async fn remove_all_routes(&mut self, scope: &CatalogScope) {
         self.progress.problem.send_replace(None);
         self.forget_origin();
-        // Remove the routes by applying an empty snapshot of the catalog. Normally, routes outlive
-        // a vanished node for a while, in case its agent is only restarting. Giving changed ACL
-        // permissions as the cause avoids that delay.
-        let empty_snapshot = Update {
-            reset: Some(ResetCause::Permissions),
-            ..Update::default()
-        };
-        self.apply(vec![CatalogEvent::Update(empty_snapshot)], scope)
+        self.apply(vec![CatalogEvent::Update(empty_snapshot())], scope)
             .await;
     }
 
@@ -213,15 +220,17 @@ impl Follower {
             "a load balancer has not read the catalog yet; it serves its saved routes until it has"
         );
         let mut changed = Changed::new();
-        self.mirror
-            .apply(Update::of_instances(instances), &mut changed);
+        self.mirror.restore(instances, &mut changed);
         self.is_restored = true;
         self.publish(changed).await;
         self.complete();
     }
 
+    /// Lets the next snapshot remove any service, whichever cluster it comes from.
     fn forget_origin(&mut self) {
         self.origin = Origin::default();
+        self.mirror.forget_kept();
+        self.progress.doubt.send_replace(None);
         self.recheck_at = None;
     }
 
@@ -229,30 +238,50 @@ impl Follower {
         CurrentCluster::ask(&scope.datacenter, |target| self.api.fetch(target)).await
     }
 
-    /// Asks the agent for its cluster again. Returns true if the services that the catalog lacks
-    /// may now go. That takes a new snapshot, because the last one may be older than a restore.
+    /// Asks the agent for its cluster again. Returns true if a kept service may now go. That takes
+    /// a new snapshot, because the last one may be older than a restore.
     async fn recheck_cluster(&mut self, scope: &CatalogScope) -> bool {
         let current = self.current_cluster(scope).await;
-        if self.mirror.kept_count() > 0 && self.origin.doubt(&current).is_none() {
+        let mut kept_origins = self.mirror.kept().values();
+        if kept_origins.any(|origin| origin.doubt(&current).is_none()) {
             self.recheck_at = None;
             return true;
         }
-        self.update_origin(&current);
-        if self.recheck_at.is_none() {
-            self.save_all(scope);
+        if !self.origin.is_known() {
+            self.origin = current.to_origin().unwrap_or_default();
+            if self.origin.is_known() {
+                self.save_all(scope);
+            }
         }
+        self.report_doubt(&current);
+        self.schedule_recheck(&current);
         false
     }
 
-    /// Makes `current` the origin of the routes. If that is not possible yet, this reports why, and
-    /// schedules another attempt.
-    fn update_origin(&mut self, current: &CurrentCluster) {
-        let kept_count = self.mirror.kept_count();
-        let doubt = self.origin.doubt(current).filter(|_| kept_count > 0);
+    /// Decides which services the `current` cluster may not remove, and makes it the origin of all
+    /// others. Returns true if that origin has changed.
+    async fn review_origins(&mut self, current: &CurrentCluster, scope: &CatalogScope) -> bool {
+        let mut origins = self.mirror.kept().values().chain(once(&self.origin));
+        let has_doubt = origins.any(|origin| origin.doubt(current).is_some());
+        if has_doubt && self.restore_at.is_some() {
+            // Load the saved routes first, or there would be nothing to keep.
+            self.restore(scope).await;
+        }
+        self.mirror.review_kept(&self.origin, current);
+        let origin = current.to_origin().unwrap_or_default();
+        let has_changed = origin != self.origin;
+        self.origin = origin;
+        has_changed
+    }
+
+    /// Publishes why services are kept, and logs a change of that reason.
+    fn report_doubt(&self, current: &CurrentCluster) {
+        let kept = self.mirror.kept();
+        let doubt = kept.values().find_map(|origin| origin.doubt(current));
         let earlier_doubt = self.progress.doubt.send_replace(doubt);
         match doubt {
             Some(reason) if earlier_doubt != doubt => tracing::warn!(
-                services = kept_count,
+                services = kept.len(),
                 "a load balancer keeps the routes of services that it cannot find, because {reason}"
             ),
             None if earlier_doubt.is_some() => {
@@ -260,13 +289,16 @@ impl Follower {
             }
             _ => {}
         }
-        match current.to_origin() {
-            Some(origin) if kept_count == 0 => {
-                self.origin = origin;
-                self.recheck_at = None;
-            }
-            _ => self.recheck_at = Some(Instant::now() + PAUSE_MAX),
-        }
+    }
+
+    fn schedule_recheck(&mut self, current: &CurrentCluster) {
+        let pause = match current {
+            _ if !self.mirror.kept().is_empty() => Some(PAUSE_MAX),
+            CurrentCluster::Unavailable => Some(PAUSE_MAX),
+            CurrentCluster::Unsupported => Some(UPGRADE_CHECK_PAUSE),
+            CurrentCluster::Known(_) => None,
+        };
+        self.recheck_at = pause.map(|pause| Instant::now() + pause);
     }
 
     /// Replaces the tagged services in the copy on disk.
@@ -276,6 +308,7 @@ impl Follower {
                 scope.selection(),
                 &scope.settings.tags.datacenter,
                 self.origin.clone(),
+                self.mirror.kept().clone(),
                 self.services(self.mirror.names()),
             );
         }
@@ -306,30 +339,28 @@ impl Follower {
         // Access to the catalog is still denied only if `Refused` is the last event of the batch.
         // Data that arrives after that event shows that access has been restored.
         let ends_with_refusal = matches!(batch.last(), Some(CatalogEvent::Refused));
-        let may_remove_services = has_snapshot || (ends_with_refusal && !self.is_hidden);
-        let current_cluster = if may_remove_services && scope.settings.routes_from_tags {
-            self.current_cluster(scope).await
-        } else {
-            CurrentCluster::Unsupported
-        };
-        let keeps_services = self.origin.doubt(&current_cluster).is_some();
-        if keeps_services && self.restore_at.is_some() {
-            self.restore(scope).await;
+        let could_lose_services = has_snapshot || (ends_with_refusal && !self.is_hidden);
+        let mut current_cluster = None;
+        let mut has_new_origin = false;
+        if could_lose_services && scope.settings.routes_from_tags {
+            let current = self.current_cluster(scope).await;
+            has_new_origin = self.review_origins(&current, scope).await;
+            current_cluster = Some(current);
         }
 
-        let mut changed = self.update_mirror(batch, keeps_services);
-        let is_refused = ends_with_refusal && !keeps_services;
+        let mut changed = self.update_mirror(batch);
+        let is_refused = ends_with_refusal && self.mirror.kept().is_empty();
         if is_refused {
             // The hidden services must not come back when the cluster changes.
             self.forget_origin();
-            self.progress.doubt.send_replace(None);
-        } else if may_remove_services {
-            self.update_origin(&current_cluster);
+        } else if let Some(current) = &current_cluster {
+            self.report_doubt(current);
+            self.schedule_recheck(current);
         }
         if let Some(saved) = &self.progress.saved {
             if is_refused || !scope.settings.routes_from_tags {
                 saved.forget_tagged();
-            } else if has_snapshot {
+            } else if has_snapshot || has_new_origin {
                 self.save_all(scope);
             } else {
                 saved.update_tagged(self.services(changed.keys()));
@@ -368,28 +399,24 @@ impl Follower {
             .send_replace(has_instances);
     }
 
-    /// Applies `batch` to the mirror, and returns the changed services. If `keeps_services` is
-    /// true, neither a snapshot nor a refusal removes a whole service.
-    fn update_mirror(&mut self, batch: Vec<CatalogEvent>, keeps_services: bool) -> Changed {
+    /// Applies `batch` to the mirror, and returns the changed services.
+    fn update_mirror(&mut self, batch: Vec<CatalogEvent>) -> Changed {
         let mut changed = Changed::new();
         for event in batch {
             self.restore_at = None;
-            let CatalogEvent::Update(mut update) = event else {
-                if keeps_services {
-                    self.mirror.keep_all_services();
-                }
-                continue;
+            let mut update = match event {
+                CatalogEvent::Update(update) => update,
+                // The caller hides all services.
+                CatalogEvent::Refused if self.mirror.kept().is_empty() => continue,
+                // A refusal takes away only the services of the cluster that has sent it.
+                CatalogEvent::Refused => empty_snapshot(),
             };
             // The token may have lost permissions since the copy on disk was saved. So a saved
             // instance that is now missing must not stay in use as if its agent were away.
             if std::mem::take(&mut self.is_restored) {
                 update.reset = Some(ResetCause::Permissions);
             }
-            if keeps_services {
-                self.mirror.apply_keeping_services(update, &mut changed);
-            } else {
-                self.mirror.apply(update, &mut changed);
-            }
+            self.mirror.apply(update, &mut changed);
         }
         changed
     }

@@ -73,7 +73,7 @@ pub(super) struct IdleFrontDoor {
 impl IdleFrontDoor {
     /// Waits until the front door has routes from tags, if it uses tags.
     pub async fn wait_for_routes(&self, deadline: Instant) -> Result<(), Failure> {
-        let Some(mut has_instances) = self.door.has_tagged_instances() else {
+        let Some(mut has_instances) = self.door.watch_has_tagged_instances() else {
             return Ok(());
         };
         let waiting = has_instances.wait_for(|has_instances| *has_instances);

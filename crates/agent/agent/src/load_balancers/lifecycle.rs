@@ -93,7 +93,8 @@ impl Balancer {
         match self {
             Balancer::Plain(_) => None,
             Balancer::FrontDoor(front_door) => {
-                Some(*front_door.door.has_tagged_instances()?.borrow())
+                let has_instances = front_door.door.watch_has_tagged_instances()?;
+                Some(*has_instances.borrow())
             }
         }
     }

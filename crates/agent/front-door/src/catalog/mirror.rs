@@ -10,6 +10,8 @@ use tribune_routes::settings::Settings;
 use tribune_routes::tags::has_routing_tags;
 use tribune_sorted::{SortedMap, SortedSet};
 
+use crate::origin::{CurrentCluster, KeptServices, Origin};
+
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
     rows: HashMap<RowId, Row>,
@@ -19,7 +21,7 @@ pub(crate) struct Mirror {
     /// The lowercased names of all nodes in the catalog.
     nodes: BTreeSet<String>,
     /// The services that are stored although the catalog lacks them.
-    kept: BTreeSet<String>,
+    kept: KeptServices,
 }
 
 /// Identifies a service instance by its node and its service id.
@@ -102,35 +104,47 @@ impl Update {
 }
 
 impl Mirror {
-    /// Applies an update, and adds the services that it affects to `changed`.
+    /// Returns a mirror without instances, which knows the services that were kept before a
+    /// restart.
+    pub fn with_kept(kept: KeptServices) -> Mirror {
+        Mirror {
+            kept,
+            ..Mirror::default()
+        }
+    }
+
+    /// Stores the instances that were saved before a restart. The kept services stay kept.
+    pub fn restore(&mut self, instances: Vec<SharedRow>, changed: &mut Changed) {
+        let kept = std::mem::take(&mut self.kept);
+        self.apply(Update::of_instances(instances), changed);
+        self.kept = kept;
+    }
+
+    /// Decides which services the `current` cluster may not remove. `origin` is the cluster that
+    /// has listed the services which are not kept yet.
+    pub fn review_kept(&mut self, origin: &Origin, current: &CurrentCluster) {
+        if origin.doubt(current).is_some() {
+            for (name, _) in self.by_service.iter() {
+                if !self.kept.contains_key(name) {
+                    self.kept.insert(name.clone(), origin.clone());
+                }
+            }
+        }
+        self.kept
+            .retain(|_, origin| origin.doubt(current).is_some());
+    }
+
+    pub fn forget_kept(&mut self) {
+        self.kept.clear();
+    }
+
+    pub fn kept(&self) -> &KeptServices {
+        &self.kept
+    }
+
+    /// Applies an update, and adds the services that it affects to `changed`. A kept service stays
+    /// as it is, unless the update lists an instance of it.
     pub fn apply(&mut self, update: Update, changed: &mut Changed) {
-        if update.reset.is_some() {
-            self.kept.clear();
-        }
-        self.apply_to_listed_services(update, changed);
-    }
-
-    /// Like [`Mirror::apply`], but a snapshot removes no service as a whole. A service that it
-    /// lacks keeps its instances until an update lists the service again.
-    pub fn apply_keeping_services(&mut self, update: Update, changed: &mut Changed) {
-        if update.reset.is_some() {
-            self.keep_all_services();
-        }
-        self.apply_to_listed_services(update, changed);
-    }
-
-    /// Treats each stored service as one that the catalog lacks.
-    pub fn keep_all_services(&mut self) {
-        self.kept = self.names().cloned().collect();
-    }
-
-    /// Returns how many services are stored although the catalog lacks them.
-    pub fn kept_count(&self) -> usize {
-        self.kept.iter().filter(|name| self.has(name)).count()
-    }
-
-    /// Applies an update to all services except the kept ones that it does not list.
-    fn apply_to_listed_services(&mut self, update: Update, changed: &mut Changed) {
         let Update {
             reset,
             mut rows,
@@ -140,7 +154,7 @@ impl Mirror {
         let mut replaced = Vec::new();
         for Row(instance) in rows.iter().filter_map(|(_, row)| row.as_ref()) {
             let service = &instance.row().service.service;
-            if self.kept.remove(service) {
+            if self.kept.remove(service).is_some() {
                 replaced.extend(self.ids(service).map(|id| (id.clone(), None)));
             }
         }
@@ -178,7 +192,8 @@ impl Mirror {
     ) -> Vec<(RowId, Option<Row>)> {
         let present: HashSet<&RowId> = snapshot.iter().map(|(id, _)| id).collect();
         let stored = self.by_service.iter();
-        let gone = stored.filter(|(name, id)| !present.contains(id) && !self.kept.contains(name));
+        let gone =
+            stored.filter(|(name, id)| !present.contains(id) && !self.kept.contains_key(name));
         gone.map(|(_, id)| (id.clone(), None)).collect()
     }
 
@@ -241,9 +256,12 @@ impl Mirror {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::fake_agent::cluster;
 
     const TAG: &str = "urlprefix-/";
 
@@ -360,8 +378,8 @@ mod tests {
         assert_eq!(failed, r#"{"web": {}} ["web"]"#);
     }
 
-    #[test]
-    fn a_kept_service_stays_until_the_catalog_lists_it_again() {
+    #[tokio::test]
+    async fn a_kept_service_stays_until_the_catalog_lists_it_again() {
         let ids = |mirror: &Mirror| {
             let mut ids: Vec<_> = mirror.rows.keys().map(|id| id.id.clone()).collect();
             ids.sort();
@@ -374,9 +392,13 @@ mod tests {
         mirror.apply(snapshot(ResetCause::Other, old_rows.into()), changed);
 
         let only_api = || snapshot(ResetCause::Other, vec![instance("api2", "api", TAG)]);
-        mirror.apply_keeping_services(only_api(), changed);
+        let ask = |id| CurrentCluster::ask("", move |_| ready(Ok(cluster(id))));
+        let old_cluster = ask("old").await;
+        let new_cluster = ask("new").await;
+        mirror.review_kept(&old_cluster.to_origin().unwrap(), &new_cluster);
+        mirror.apply(only_api(), changed);
         assert_eq!(ids(&mirror), ["api2", "web1", "web2", "www1"]);
-        assert_eq!(mirror.kept_count(), 2);
+        assert_eq!(mirror.kept().len(), 2);
 
         let registration = Update {
             rows: vec![instance("web1", "web", TAG)],
@@ -384,10 +406,17 @@ mod tests {
         };
         mirror.apply(registration, changed);
         assert_eq!(ids(&mirror), ["api2", "web1", "www1"]);
-        assert_eq!(mirror.kept_count(), 1);
+        assert_eq!(mirror.kept().len(), 1);
 
+        // The new cluster may remove what it has listed.
+        let new_origin = new_cluster.to_origin().unwrap();
+        mirror.review_kept(&new_origin, &new_cluster);
+        mirror.apply(only_api(), changed);
+        assert_eq!(ids(&mirror), ["api2", "www1"]);
+
+        mirror.review_kept(&new_origin, &old_cluster);
         mirror.apply(only_api(), changed);
         assert_eq!(ids(&mirror), ["api2"]);
-        assert_eq!(mirror.kept_count(), 0);
+        assert_eq!(mirror.kept().len(), 0);
     }
 }

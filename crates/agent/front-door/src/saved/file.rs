@@ -17,7 +17,7 @@ use tribune_disk::private_file;
 use tribune_edge::{SharedRow, Source};
 use tribune_routes::settings::TagSettings;
 
-use crate::origin::Origin;
+use crate::origin::{KeptServices, Origin};
 
 /// Changes whenever an older release would misread the file.
 const VERSION: u32 = 1;
@@ -39,6 +39,8 @@ pub(super) struct TaggedServices {
     pub datacenter_name: String,
     #[serde(default)]
     pub origin: Origin,
+    #[serde(default)]
+    pub kept: KeptServices,
     pub by_service: BTreeMap<String, Vec<SavedRow>>,
 }
 

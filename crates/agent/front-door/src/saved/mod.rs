@@ -28,7 +28,7 @@ use tribune_edge::{SharedRow, Source};
 pub(crate) use self::file::TagSelection;
 use self::file::{Contents, Query, QueryResult, SavedFile, SavedRow, TaggedServices};
 use crate::instances::InstanceSink;
-use crate::origin::Origin;
+use crate::origin::{KeptServices, Origin};
 
 /// How long a starting balancer waits for the agent before it uses the saved copy. An agent that
 /// works answers sooner, even if it refuses the token. Requests are held meanwhile.
@@ -121,12 +121,12 @@ impl SavedCatalog {
         Some(self.state().tagged.as_ref()?.datacenter_name.clone())
     }
 
-    /// Returns the origin of the saved instances with routing tags, if they were read with the same
-    /// `selection`.
-    pub fn tagged_origin(&self, selection: &TagSelection) -> Option<Origin> {
+    /// Returns where the saved instances with routing tags come from, if they were read with the
+    /// same `selection`.
+    pub fn tagged_origins(&self, selection: &TagSelection) -> Option<(Origin, KeptServices)> {
         let state = self.state();
         let tagged = state.tagged.as_ref()?;
-        (tagged.selection == *selection).then(|| tagged.origin.clone())
+        (tagged.selection == *selection).then(|| (tagged.origin.clone(), tagged.kept.clone()))
     }
 
     /// Returns the saved instances with routing tags, if they were read with the same `selection`.
@@ -148,6 +148,7 @@ impl SavedCatalog {
         selection: TagSelection,
         datacenter_name: &str,
         origin: Origin,
+        kept: KeptServices,
         services: Vec<(String, Vec<SharedRow>)>,
     ) {
         self.change(|state| {
@@ -155,6 +156,7 @@ impl SavedCatalog {
                 selection,
                 datacenter_name: datacenter_name.to_owned(),
                 origin,
+                kept,
                 by_service: BTreeMap::new(),
             };
             set_services(&mut tagged, services);
@@ -170,6 +172,10 @@ impl SavedCatalog {
         }
         self.change(|state| {
             if let Some(tagged) = &mut state.tagged {
+                // Only the current cluster changes a service, so a changed one is not kept.
+                for (name, _) in &services {
+                    tagged.kept.remove(name);
+                }
                 set_services(tagged, services);
             }
         });
@@ -272,7 +278,8 @@ impl SavedCatalog {
 }
 
 impl State {
-    /// Fixes the contents of the last write, which may have to wait for a slow disk.
+    /// Captures the contents of the last write now. A slow disk may delay the write itself, which
+    /// must not include later changes.
     fn close(&mut self) {
         self.last_change = self.take_change();
         self.is_closed = true;

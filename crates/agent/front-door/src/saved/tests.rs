@@ -46,7 +46,13 @@ fn selection() -> TagSelection {
 
 fn record_web(saved: &SavedCatalog) {
     let services = vec![("web".to_owned(), vec![SharedRow::new(instance(80))])];
-    saved.replace_tagged(selection(), "dc1", Origin::default(), services);
+    saved.replace_tagged(
+        selection(),
+        "dc1",
+        Origin::default(),
+        KeptServices::new(),
+        services,
+    );
 }
 
 /// Stops the front door that has `saved`, and returns the copy that its successor finds.

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
-use tribune_testkit::{Agent, AgentCommand, Process, wait_until};
+use tribune_testkit::{Agent, AgentCommand, Process, wait_until, wait_until_equal};
 
 use super::{await_answer, get, instance, new_address, run, start_lb};
 use crate::{program_path, server, stop, temp_dir};
@@ -183,6 +183,64 @@ fn a_separate_front_door_keeps_its_routes_although_the_new_cluster_refuses_its_t
     site.register("fresh", &["urlprefix-/fresh"]);
     await_route(address, "fresh");
     assert_served(address, &["tagged", "named"]);
+}
+
+#[test]
+fn a_new_cluster_can_take_back_what_it_has_listed_while_older_services_are_kept() {
+    let site = Site::start();
+    let address = new_address();
+    let data_dir = temp_dir();
+    let token = site.create_token();
+    let mut lb = site.start_lb(address, token, data_dir.path());
+    assert_served(address, &["tagged", "named"]);
+    let site = site.lose_data(|| await_outage(&mut lb));
+    await_doubts(&mut lb);
+
+    site.register("fresh", &["urlprefix-/fresh"]);
+    site.create_token();
+    await_route(address, "fresh");
+    let own_token = site
+        .server
+        .get(&format!("/v1/acl/token/self?token={token}"));
+    let own_token: Value = serde_json::from_str(&own_token.expect("the token")).expect("JSON");
+    let (code, output) = run(&[
+        "acl",
+        "token",
+        "delete",
+        &format!("-accessor-id={}", own_token["AccessorID"].as_str().unwrap()),
+        &format!("-http-addr={}", site.server.http),
+        &format!("-token={MANAGEMENT_TOKEN}"),
+    ]);
+    assert_eq!(code, Some(0), "{output}");
+    await_answer(address, "/fresh", "404");
+    assert_served(address, &["tagged"]);
+}
+
+#[test]
+#[ignore = "needs twenty seconds, until the front door has asked again and saved the answer"]
+fn a_front_door_learns_its_cluster_once_the_agent_can_name_it() {
+    let mut site = Site::start();
+    let blocked = r#"http_config { block_endpoints = ["/v1/status/cluster"] }"#;
+    let like_earlier_version = site.command.clone().config(blocked);
+    stop(site.server);
+    site.server = like_earlier_version.start().expect("the server starts");
+    let address = new_address();
+    let data_dir = temp_dir();
+    let mut lb = site.start_lb(address, MANAGEMENT_TOKEN, data_dir.path());
+    await_route(address, "tagged");
+
+    stop(site.server);
+    site.server = site.command.start().expect("the server starts again");
+    let name = format!("front-door/{}-{}.json", address.ip(), address.port());
+    let has_saved_origin = || {
+        let saved: Value = serde_json::from_slice(&std::fs::read(data_dir.path().join(&name))?)?;
+        Ok(saved["tagged"]["origin"].is_string())
+    };
+    wait_until_equal("the saved origin", &true, has_saved_origin).expect("another question");
+
+    let _site = site.lose_data(|| {});
+    lb.wait_for_log(NEW_CLUSTER_WARNING).expect("a warning");
+    assert_served(address, &["tagged"]);
 }
 
 #[test]
