@@ -67,6 +67,11 @@ impl InheritedSockets {
         self.find(address)
     }
 
+    /// True if a process still serves the sockets that it has handed over.
+    pub fn has_predecessor(&self) -> bool {
+        !self.state().predecessors.is_empty()
+    }
+
     /// True if a process that has routes still serves the sockets that it has handed over.
     pub fn has_predecessor_with_routes(&self) -> bool {
         let state = self.state();

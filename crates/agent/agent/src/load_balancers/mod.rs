@@ -56,8 +56,8 @@ use self::socket_reuse::ListenerPosition;
 const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
 /// How long a successor may take to read its routes. The old process serves meanwhile.
 const SUCCESSOR_ROUTES_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a stopping process waits for a successor that has its ports to serve them. This covers
-/// the successor's waits for its routes and for further ports.
+/// After sending its ports, a stopping process waits this long for the successor to serve them. The
+/// successor may need the time to read its routes, and to open further ports.
 const SUCCESSOR_START_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a front door that has no successor waits for the connections that it has accepted
 /// during its drain. Nothing serves its ports meanwhile, so this is short.
@@ -328,6 +328,11 @@ impl LoadBalancers {
     /// Adds the status port of `tribune lb` to the ports that a successor gets.
     pub fn set_status_socket(&mut self, socket: TcpListener) {
         self.status_socket = Some(socket);
+    }
+
+    /// True if a process has handed over its ports, and waits for this one to serve them.
+    pub fn has_predecessor(&self) -> bool {
+        self.inherited.has_predecessor()
     }
 
     /// Lets a process that has handed over its ports stop. Call this once they are all served.

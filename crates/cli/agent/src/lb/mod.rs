@@ -133,8 +133,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let data_dir = flags.given("data-dir").map(PathBuf::from);
         let mut balancing = Balancing::start(client, configs, data_dir, observers.clone()).await?;
 
-        let serve_status =
-            |listener| boxed(async move { status::serve(listener, observers, &telemetry).await });
+        let serve_status = |listener| {
+            let observers = observers.clone();
+            let telemetry = telemetry.clone();
+            boxed(async move { status::serve(listener, observers, &telemetry).await })
+        };
         match serve(flags, &mut balancing, serve_status).await {
             Ok(Stop::Gracefully(ports, mut stop_signals)) => tokio::select! {
                 () = balancing.stop_gracefully(ports) => return Ok(()),
@@ -161,21 +164,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 async fn serve(
     flags: &Parsed,
     balancing: &mut Balancing,
-    serve_status: impl FnOnce(TcpListener) -> Task<()>,
+    serve_status: impl Fn(TcpListener) -> Task<()>,
 ) -> Result<Stop, Failure> {
     let errors = BackgroundErrors::start()?;
     let mut reload_signals = signal(SignalKind::hangup()).map_err(io_failure)?;
     let mut stop_signals = Ends::listen().map_err(io_failure)?;
     print_addresses(&balancing.running)?;
     let mut status_port = pin!(balancing.open_status_port(flags.text("status-listen")));
-    // This is taken once `status_port` has completed.
-    let mut serve_status = Some(serve_status);
+    let mut has_started = false;
     loop {
         let new_configs = tokio::select! {
-            socket = &mut status_port, if serve_status.is_some() => {
-                if let (Some(serve), Some(socket)) = (serve_status.take(), socket?) {
+            socket = &mut status_port, if !has_started => {
+                has_started = true;
+                if let Some(socket) = socket? {
                     let listener = balancing.listen_for_status(socket).map_err(io_failure)?;
-                    balancing.status_server.spawn(serve(listener));
+                    balancing.status_server.spawn(serve_status(listener));
                 }
                 balancing.running.release_predecessors().await;
                 balancing.running.close_unused_ports();
@@ -202,7 +205,6 @@ async fn serve(
             Ok(configs) => balancing.apply(configs, PORT_WAIT_AT_RELOAD).await,
             Err(failure) => Err(failure),
         };
-        let has_started = serve_status.is_none();
         if has_started {
             if outcome.is_ok() {
                 balancing.running.release_predecessors().await;
@@ -343,14 +345,18 @@ impl Balancing {
     /// Returns a future that opens the status port at `address`, if there is one.
     ///
     /// An earlier version cannot hand over its ports. It closes the balancers' ports at once, but
-    /// keeps the status port until it has drained. So the future also waits for the drain time.
+    /// keeps the status port until it has drained. So without a handover, the future also waits
+    /// for the drain time. After one, it must fail before the old process gives up on this one.
     fn open_status_port(
         &self,
         address: Option<&str>,
     ) -> impl Future<Output = Result<Option<std::net::TcpListener>, Failure>> + use<> {
         let balancers = self.configs.iter().map(BalancerConfig::balancer);
         let drain_times = balancers.map(|balancer| balancer.drain_timeout.to_std());
-        let time_max = PORT_WAIT_AT_START + drain_times.max().unwrap_or_default();
+        let mut time_max = PORT_WAIT_AT_START;
+        if !self.running.has_predecessor() {
+            time_max += drain_times.max().unwrap_or_default();
+        }
         let opening = address.map(|address| {
             let port = self.running.open_status_port(address.to_owned(), time_max);
             (address.to_owned(), port)

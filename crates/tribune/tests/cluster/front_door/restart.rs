@@ -43,6 +43,7 @@ fn a_front_door_hands_over_its_ports_and_restarts_from_its_saved_routes() {
 }
 
 #[test]
+#[ignore = "needs ten seconds, until the new process gives up on its routes"]
 fn a_front_door_keeps_serving_if_its_successor_dies_or_finds_no_routes() {
     let agent = start(&AgentCommand::dev(program_path()));
     let empty_agent = start(&AgentCommand::dev(program_path()));
@@ -101,6 +102,26 @@ fn a_balancer_serves_while_it_waits_for_the_status_port_of_a_process_that_drains
     drop(taken);
     let lists_web = || Ok(get(status, "/json")?.contains("web"));
     wait_until_equal("the status page", &true, lists_web).expect("the port");
+}
+
+#[test]
+#[ignore = "needs five seconds, until the new process gives up on its status port"]
+fn a_successor_does_not_wait_for_its_status_port_longer_than_the_old_process_waits_for_it() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    register(&agent, &definition("web", instance("web"), &[]));
+    let address = new_address();
+    let status = new_address();
+    let _taken = TcpListener::bind(status).expect("a port");
+    let listen = format!("-listen={address}");
+    let status_listen = format!("-status-listen={status}");
+    let flags = ["-service=web", "-drain-timeout=2m", &listen, &status_listen];
+    let mut old = start_lb(agent.http, &flags[..3]);
+
+    let mut new = start_successor(agent.http, &flags);
+    old.signal(Signal::TERM).expect("it runs");
+    assert!(!new.wait().expect("the new process exits").success());
+    old.wait_for_log("keeps serving").expect("a warning");
+    await_answer(address, "/a", "web /a");
 }
 
 /// Starts a process that waits for the ports of a running one.
