@@ -94,7 +94,7 @@ fn refusal_reason(response: &Response) -> &'static str {
         (Some(BAD_TIME), _) => "the clocks differ by more than five minutes (BADTIME)",
         (_, Code::REFUSED) => "its policy does not let the key change this record (REFUSED)",
         (_, Code::NOT_AUTHORITATIVE) => "it is not the primary server of the zone (NOTAUTH)",
-        (_, Code::NOT_IN_ZONE) => "the record is outside it, so correct the setting zone (NOTZONE)",
+        (_, Code::NOT_IN_ZONE) => "the record is not in that zone: correct dns.zone (NOTZONE)",
         (_, code) => code.name(),
     }
 }

@@ -5,6 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tribune_balancer::proxy::router::now;
 
+/// How often a step may warn that a server which it calls is failing.
+pub(crate) const STEP_WARNING_INTERVAL_S: u64 = 10;
+
 /// Allows one warning in each interval.
 pub(crate) struct WarningPace {
     interval_s: u64,

@@ -50,15 +50,19 @@ pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn cluster(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let system = lookup::system(&api).await?;
-    // A result that never changes has the index of the last restore or recovery, or else 1.
-    let nothing = lookup::ask(&api, &Caller::Anonymous, query::nothing()).await?;
+    // No write affects the empty query, so only a restore or a recovery raises its index.
+    let empty_result = lookup::ask(&api, &Caller::Anonymous, query::nothing()).await?;
+    let last_restore_index = empty_result.shared().answer().index.0;
     let description = ClusterDescription {
         id: system.cluster_id.to_string(),
-        restored: nothing.shared().answer().index.0 > 1,
+        restored: last_restore_index > INDEX_WITHOUT_RESTORE,
         temporary: is_cluster_temporary(&api),
     };
     Ok(Reply::json(&description, api.layout(&call.params)))
 }
+
+/// The index of the empty query in a cluster that has never been restored.
+const INDEX_WITHOUT_RESTORE: u64 = 1;
 
 /// The response of `/v1/status/cluster`.
 #[derive(Serialize)]

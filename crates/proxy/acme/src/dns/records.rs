@@ -63,8 +63,8 @@ impl<'a> DnsRecords<'a> {
         if let Some(dropped) = published.add(record.clone()) {
             self.warn_about_abandoned(&dropped);
         }
-        // A program keeps running if this balancer is killed. The list warns the successor of that
-        // until the program has returned.
+        // The operator's program keeps running if this balancer is killed. So while it runs, the
+        // stored records carry its deadline, after which a successor removes them once more.
         let runs_program = matches!(self.settings.provider, DnsProvider::Program(_));
         if runs_program {
             self.save(&published.with_running_program(wall_ms()))
@@ -100,7 +100,7 @@ impl<'a> DnsRecords<'a> {
                 remaining.push(record.clone());
             }
         }
-        if published.await_program(started_ms) {
+        if published.postpone_for_program(started_ms) {
             return self.save(&published).await;
         }
 
@@ -175,9 +175,10 @@ pub(crate) async fn warn_about_records_without_provider(shared: Arc<Shared>) {
             tracing::warn!(
                 record = record.name,
                 value = record.value,
-                key = shared.config.keys.dns_records(name),
+                kv_key = shared.config.keys.dns_records(name),
                 "cannot remove a TXT record, because no dns block covers its host: unless another \
-                 balancer has such a block, delete the record at your DNS provider, and this key"
+                 balancer has such a block, delete the record at your DNS provider, and then \
+                 delete kv_key from the key/value store"
             );
         }
     }

@@ -61,9 +61,9 @@ impl PublishedRecords {
         }
     }
 
-    /// Schedules another removal, and returns true, if a program may add a record after the removal
-    /// that began at `started_ms`.
-    pub fn await_program(&mut self, started_ms: u64) -> bool {
+    /// A killed balancer's program may add its record after the removal that began at `started_ms`.
+    /// If so, this schedules another removal for when the program has ended, and returns true.
+    pub fn postpone_for_program(&mut self, started_ms: u64) -> bool {
         let may_be_running =
             started_ms < self.program_end_ms && is_plausible(self.program_end_ms, started_ms);
         if may_be_running {
@@ -124,16 +124,22 @@ mod tests {
         let start_ms = 100 * HOUR_MS;
         let mut published = PublishedRecords::default();
         published.add(record(0));
-        assert!(!published.await_program(start_ms), "no program is running");
+        assert!(
+            !published.postpone_for_program(start_ms),
+            "no program is running"
+        );
 
         let mut interrupted = published.with_running_program(start_ms);
         // A successor that continues the order does not forget the earlier program.
         interrupted.add(record(0));
-        assert!(interrupted.await_program(start_ms + MINUTE_MS));
+        assert!(interrupted.postpone_for_program(start_ms + MINUTE_MS));
         let due_ms = interrupted.due_ms(start_ms + MINUTE_MS);
         assert!(due_ms > start_ms + whole_ms(ProgramSettings::TIME_MAX));
-        assert!(!interrupted.await_program(due_ms));
-        assert!(!interrupted.await_program(5), "the clock was far ahead");
+        assert!(!interrupted.postpone_for_program(due_ms));
+        assert!(
+            !interrupted.postpone_for_program(5),
+            "the clock was far ahead"
+        );
     }
 
     #[test]

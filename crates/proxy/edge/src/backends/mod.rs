@@ -422,7 +422,7 @@ impl Backends {
                     Some(TaggedInstances {
                         instances,
                         among,
-                        table_of_takeover: predecessor.map(|_| table),
+                        table_if_inherited: predecessor.map(|_| table),
                     })
                 }
                 _ => None,

@@ -53,9 +53,9 @@ pub(super) struct TaggedInstances<'a> {
     /// The catalog result from which `instances` were picked. It also says which nodes have left
     /// the cluster, and whether the load balancer may read the service at all.
     pub among: &'a Rows,
-    /// Set if the backend is new, and has taken over the instances of a removed backend. This is
+    /// Set if the backend is new, and has inherited the instances of a removed backend. This is
     /// the table that says which backends the tags of those instances declare now.
-    pub table_of_takeover: Option<&'a Table>,
+    pub table_if_inherited: Option<&'a Table>,
 }
 
 /// Decides which instances a backend may keep as *away*, although they are missing from its rows.
@@ -63,8 +63,8 @@ struct AwayRule<'a> {
     /// The instances that the catalog still lists. One that is missing from the backend's rows is
     /// not away, but has changed its tags.
     listed: HashSet<RowId<'a>>,
-    /// If the backend has taken over another one's instances, the vanished ones whose last tags
-    /// declare it. The others may need protections that the backend's routes do not apply.
+    /// Holds the vanished instances whose last tags declare this backend, if it has inherited its
+    /// instances. Any other may need a protection that its routes lack. `None` allows all of them.
     eligible: Option<HashSet<RowId<'a>>>,
 }
 
@@ -134,7 +134,7 @@ impl<'a> AwayRule<'a> {
         AwayRule {
             listed: listed.into_iter().map(id_of).collect(),
             eligible: tagged
-                .table_of_takeover
+                .table_if_inherited
                 .map(|table| addresses.vanished_instances_of(key, table)),
         }
     }
@@ -436,7 +436,7 @@ mod tests {
         let tagged = TaggedInstances {
             instances: &instances,
             among: &Rows::default(),
-            table_of_takeover: None,
+            table_if_inherited: None,
         };
         let key = BackendKey {
             is_mesh: true,

@@ -8,10 +8,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tribune_balancer::proxy::router::{Substitute, SubstituteError};
 use tribune_routes::model;
 
-use super::WARNING_INTERVAL_S;
 use super::headers::{PER_MESSAGE_HEADERS, host_of, remove_if};
 use crate::backends::{Backends, Slot};
-use crate::warning_pace::WarningPace;
+use crate::warning_pace::{STEP_WARNING_INTERVAL_S, WarningPace};
 
 /// The bytes that are escaped in a query. Source: RFC 3986, section 2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -38,7 +37,7 @@ impl ErrorPages {
         ErrorPages {
             settings: settings.clone(),
             server: backends.slot(&settings.backend, is_tcp),
-            warnings: WarningPace::new(WARNING_INTERVAL_S),
+            warnings: WarningPace::new(STEP_WARNING_INTERVAL_S),
         }
     }
 

@@ -23,10 +23,9 @@ use tribune_balancer::proxy::router::{Dispatch, HeaderChange};
 use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
-use super::WARNING_INTERVAL_S;
 use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, remove_if, set};
 use crate::backends::{Backends, Slot};
-use crate::warning_pace::WarningPace;
+use crate::warning_pace::{STEP_WARNING_INTERVAL_S, WarningPace};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
@@ -118,7 +117,7 @@ impl ForwardAuth {
             settings: auth.clone(),
             server,
             endpoint,
-            warnings: WarningPace::new(WARNING_INTERVAL_S),
+            warnings: WarningPace::new(STEP_WARNING_INTERVAL_S),
         })
     }
 

@@ -176,9 +176,6 @@ fn limit_key(per: &LimitKey, limit_id: u64, client: IpAddr, headers: &HeaderMap)
     }
 }
 
-/// How often a step may warn that a server which it calls is failing.
-const WARNING_INTERVAL_S: u64 = 10;
-
 #[cfg(test)]
 mod tests {
     use super::*;

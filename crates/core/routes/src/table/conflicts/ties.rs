@@ -1,8 +1,8 @@
-//! Keeps the order of a version's routes where their names decide whether a protection applies.
+//! Keeps a merge from moving an unprotected route ahead of a protected one.
 //!
-//! A merged route takes the name and the service of one of its members, and with them its place
-//! among routes of the same priority. That could move an open route ahead of a login. So routes
-//! whose order matters in this way are merged only with routes that have the same order.
+//! Among routes with the same precedence, names decide which one wins. A merged route takes the
+//! names of one of its members, so a merge could change the winner. Tied routes with different
+//! protections are therefore merged only between versions that put them in the same order.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedSet;
@@ -40,7 +40,7 @@ fn mark_rivals(tied: &mut [&mut Candidate]) {
         .filter(|outline| outlines.iter().any(|other| outline.is_rival_of(other)))
         .map(|outline| outline.key.clone())
         .collect();
-    // Routes with one key must keep one key, so they are marked together.
+    // The id becomes a part of the key, so all routes that share a key must get the same id.
     let rivals: Vec<_> = tied
         .iter_mut()
         .filter(|candidate| rival_keys.contains(&candidate.key()))

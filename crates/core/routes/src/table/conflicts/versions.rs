@@ -137,7 +137,8 @@ fn merge_key(
             if member.definition_fingerprint != leader.definition_fingerprint {
                 warnings.insert(member.route.warning(Problem::Disagreement, Effect::Served));
             }
-            // A router whose second login was left out must not bring its instances along.
+            // The merged route may lack one of this router's protections, such as a login that
+            // conflicts with the leader's. It must then not lead to this router's instances.
             if Protections::of(&member.route).are_applied_by(&merged.route) {
                 members.push(member);
             }
