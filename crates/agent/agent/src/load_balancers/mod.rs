@@ -22,6 +22,7 @@ mod reporting;
 mod route_trackers;
 mod socket_reuse;
 pub mod status;
+mod successor;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
@@ -29,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 use tribune_balancer::Instance;
 use tribune_balancer::route::BY_HOST;
 use tribune_base::Failure;
@@ -42,7 +43,6 @@ use tribune_front_door::{AgentApi, CertificateFile};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
 use tribune_ordering::Order as _;
-use tribune_os::net::handover;
 
 use self::draining::Draining;
 use self::in_process::InProcess;
@@ -51,14 +51,9 @@ use self::lifecycle::{Balancer, Description, PreparedSettings, is_same_kind};
 pub use self::ports::listen;
 use self::reporting::{Monitored, Reporting};
 use self::socket_reuse::ListenerPosition;
+use self::successor::Ports;
+pub use self::successor::PortsOutcome;
 
-/// How often a stopping process looks for a successor that waits for its ports.
-const HANDOVER_PAUSE: Duration = Duration::from_millis(20);
-/// How long a successor may take to read its routes. The old process serves meanwhile.
-const SUCCESSOR_ROUTES_TIME_MAX: Duration = Duration::from_secs(10);
-/// After sending its ports, a stopping process waits this long for the successor to serve them. The
-/// successor may need the time to read its routes, and to open further ports.
-const SUCCESSOR_START_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a front door that has no successor waits for the connections that it has accepted
 /// during its drain. Nothing serves its ports meanwhile, so this is short.
 const LAST_DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -78,15 +73,6 @@ pub struct LoadBalancers {
     inherited: InheritedSockets,
     /// The status port of `tribune lb`, which is handed over together with the other ports.
     status_socket: Option<TcpListener>,
-}
-
-/// What happens to the ports of a process that stops.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum PortsOutcome {
-    HandedOver,
-    NoSuccessor,
-    /// A new process has received the ports, but does not serve them.
-    SuccessorFailed,
 }
 
 /// The program that runs the balancers.
@@ -185,7 +171,7 @@ impl LoadBalancers {
         }
         if self.inherited.has_predecessor_with_routes() {
             // Both processes would accept connections, and this one could not route its share yet.
-            let deadline = Instant::now() + SUCCESSOR_ROUTES_TIME_MAX;
+            let deadline = Instant::now() + successor::ROUTES_TIME_MAX;
             for balancer in &mut prepared {
                 let is_new = balancer.reused_position.is_none();
                 if let Some(settings) = balancer.settings.take_if(|_| is_new) {
@@ -468,7 +454,10 @@ impl LoadBalancers {
         let setups = self.running.iter().map(|running| &running.setup);
         let delay = setups.map(|setup| setup.description().shutdown_delay).max();
         let delay_end = Instant::now() + delay.unwrap_or_default();
-        let outcome = self.offer_ports_until(|| Instant::now() >= delay_end).await;
+        let outcome = self
+            .ports()
+            .offer_until(|| Instant::now() >= delay_end)
+            .await;
         if outcome == PortsOutcome::HandedOver {
             return outcome;
         }
@@ -483,7 +472,8 @@ impl LoadBalancers {
             }
         }
         let outcome = self
-            .offer_ports_until(|| old_connections.is_finished())
+            .ports()
+            .offer_until(|| old_connections.is_finished())
             .await;
         self.draining.append(old_connections);
         if outcome == PortsOutcome::NoSuccessor {
@@ -496,33 +486,19 @@ impl LoadBalancers {
         outcome
     }
 
-    /// Offers the ports at least once, and then until a successor serves them or `is_over` returns
-    /// true.
-    async fn offer_ports_until(&self, is_over: impl Fn() -> bool) -> PortsOutcome {
-        while self.offer_ports().await != PortsOutcome::HandedOver {
-            if is_over() {
-                return PortsOutcome::NoSuccessor;
-            }
-            sleep(HANDOVER_PAUSE).await;
-        }
-        PortsOutcome::HandedOver
-    }
-
     /// Passes the ports to a new process if one is waiting for them, and waits until it serves
     /// them. The balancers keep serving, whatever the outcome.
     pub async fn offer_ports(&self) -> PortsOutcome {
+        self.ports().offer().await
+    }
+
+    fn ports(&self) -> Ports<'_> {
         let setups = self.running.iter().map(|running| &running.setup);
         let balancer_sockets = setups.flat_map(|setup| &setup.sockets);
-        let sockets: Vec<_> = balancer_sockets.chain(&self.status_socket).collect();
-        let Some(offer) = handover::offer(&sockets, self.has_routes_from_tags()).await else {
-            return PortsOutcome::NoSuccessor;
-        };
-        if timeout(SUCCESSOR_START_TIME_MAX, offer.is_accepted()).await != Ok(true) {
-            tracing::error!("a new process has failed to take over the ports: see its log");
-            return PortsOutcome::SuccessorFailed;
+        Ports {
+            sockets: balancer_sockets.chain(&self.status_socket).collect(),
+            has_routes_from_tags: self.has_routes_from_tags(),
         }
-        tracing::info!("a new process has taken over the ports; finishing the open connections");
-        PortsOutcome::HandedOver
     }
 
     /// True if there are front doors that use tags, and each of them has found routes there.

@@ -1,4 +1,4 @@
-//! The steps of a listener's `middlewares`, which run before those of any route on that listener.
+//! The steps of a listener's `middlewares`, which run before the steps of each of its routes.
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};

@@ -4,7 +4,7 @@
 //! - *Own* backends, with the instances that ask for the same protections.
 //! - *United* backends, if a route leads to instances with different protections.
 //! - *Borrowed* backends, for routers that use its Traefik service without defining it. They have
-//!   no `ProtectionId`, and only unprotected instances or those of a shared service join them.
+//!   no `ProtectionId`, and an instance joins them only if it is unprotected or shared.
 
 use tribune_sorted::{SortedMap, SortedSet};
 

@@ -173,7 +173,7 @@ fn leader_with_compatible_protections(version_routes: &[Candidate]) -> Option<Co
     Some(route)
 }
 
-/// True if a route adds its instances to those of `leader`. Fabio's routes always form a pool. A
+/// True if a route adds its instances to `leader`'s. Fabio's routes always form a pool. A
 /// Traefik router must have the leader's name, or lead to the leader's Traefik service.
 fn joins(route: &Route, leader: &Route) -> bool {
     let is_related = matches!(route.origin, Origin::Fabio { .. })
