@@ -172,7 +172,6 @@ impl Worker {
         if progress.number.is_some() {
             log_arrival(&progress, &parts, client);
         }
-        let request = Request::from_parts(parts, body.clone());
         // A client that has sent `Expect: 100-continue` waits for the instance's permission to send
         // the body. If the instance does not respond in time, the proxy sends `100 Continue` to the
         // client itself.
@@ -191,13 +190,19 @@ impl Worker {
             progress: &progress,
             is_answered: false,
         };
+        let context = RequestContext {
+            routed: &self.routed,
+            client,
+            interim: &interim,
+            hooks: &hooks,
+            body: &body,
+            progress: &progress,
+        };
         // `forward` must be polled first: `revoked` and `note_half_close` need the observer that it
         // stores in `hooks`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
-            result = self.forward(
-                request, client, &interim, &hooks, &progress, &mut deadline
-            ) => result,
+            result = self.forward(parts, context, client, &mut deadline) => result,
             // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
             // its whole connection, which `Client::revoked` watches for.
             () = revoked(&hooks.exchange), if is_http2 => Err(Refusal::revoked()),
@@ -288,25 +293,15 @@ impl Worker {
     }
 
     /// Routes a request and sends it to an instance. This also stores the request's observer in
-    /// `hooks`, and the time limit for the response in `deadline`.
+    /// `context.hooks`, and the time limit for the response in `deadline`.
     async fn forward(
         &self,
-        request: Request<RequestBody>,
+        mut parts: Parts,
+        context: RequestContext<'_>,
         client: &Rc<Client>,
-        interim: &Interim<'_>,
-        hooks: &Hooks,
-        progress: &Progress,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
-        let (mut parts, body) = request.into_parts();
-        let context = RequestContext {
-            routed: &self.routed,
-            client,
-            interim,
-            hooks,
-            body: &body,
-            progress,
-        };
+        let body = context.body;
         let (mut pools, mut route) =
             match requests::prepare(self.current(), &mut parts, context).await? {
                 Prepared::Forward(pools, route) => (pools, route),
@@ -318,12 +313,12 @@ impl Worker {
         // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
 
-        if lacks_length(parts.version, &body) {
-            Box::pin(add_length(&mut parts.headers, &body)).await?;
+        if lacks_length(parts.version, body) {
+            Box::pin(add_length(&mut parts.headers, body)).await?;
         }
 
         let request_deadline =
-            Deadline::new(pools.rules.settings.request_timeout.to_std(), &body).map(Box::new);
+            Deadline::new(pools.rules.settings.request_timeout.to_std(), body).map(Box::new);
         let mut request = Request::from_parts(parts, body.clone());
         let mut attempts = Attempts::default();
         // Each round tries the instances of one backend.
@@ -335,9 +330,9 @@ impl Worker {
                 upstreams: &pools.upstreams,
                 route: &route,
                 logins: &client.logins,
-                interim,
+                interim: context.interim,
                 deadline: request_deadline.as_deref(),
-                progress,
+                progress: context.progress,
             };
             match delivery.run(&mut request, &mut attempts).await {
                 Ok(delivered) => break delivered,
@@ -345,8 +340,8 @@ impl Worker {
                     let next = requests::fall_back(route, &mut request, context);
                     (pools, route) = next.ok_or(failed.refusal)?;
                     // The new backend may use HTTP/1 although the first one used HTTP/2.
-                    if lacks_length(request.version(), &body) && !body.has_begun() {
-                        Box::pin(add_length(request.headers_mut(), &body)).await?;
+                    if lacks_length(request.version(), body) && !body.has_begun() {
+                        Box::pin(add_length(request.headers_mut(), body)).await?;
                     }
                 }
                 Err(failed) => return Err(failed.refusal),
@@ -359,11 +354,14 @@ impl Worker {
         }
         // The deadline also covers the response's body. A tunnel, above, runs without one.
         *deadline = request_deadline;
-        let mut response = stream_to_client(response, lease)?;
-        if !route.is_mesh && is_event_stream(&response) {
+        let mut streamed = stream_to_client(response, lease);
+        if let Ok(response) = &mut streamed
+            && !route.is_mesh
+            && is_event_stream(response)
+        {
             response.body_mut().mark_as_long_lived();
         }
-        Ok(ResponseSource::Instance(response))
+        streamed.map(ResponseSource::Instance)
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.

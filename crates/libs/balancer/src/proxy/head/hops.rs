@@ -4,8 +4,8 @@
 //! Source: RFC 9110, sections 7.6.2, 7.6.3 and 9.3.8.
 
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION,
-    VIA,
+    AUTHORIZATION, CONTENT_TYPE, COOKIE, Entry, HeaderMap, HeaderName, HeaderValue,
+    PROXY_AUTHORIZATION, VIA,
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Response, Version};
@@ -40,8 +40,10 @@ impl ViaEntry {
     /// Appends this balancer's entry to `Via`. Returns false if `Via` already contains the entry,
     /// which means that the request is in a forwarding loop.
     pub fn add(&self, headers: &mut HeaderMap, version: Version) -> bool {
-        if version == Version::HTTP_11 && !headers.contains_key(VIA) {
-            headers.insert(VIA, self.first_hop_value.clone());
+        if version == Version::HTTP_11
+            && let Entry::Vacant(via) = headers.entry(VIA)
+        {
+            via.insert(self.first_hop_value.clone());
             return true;
         }
         let earlier_hops: Vec<&str> = headers
