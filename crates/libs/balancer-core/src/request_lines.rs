@@ -8,7 +8,7 @@
 //! Invariant: bodies are never modified. Once it is unclear where a request ends, the rest of the
 //! connection passes through unchanged.
 
-use std::io::BufRead;
+use memchr::memchr;
 
 /// The parser buffers this much of an incomplete line, which is enough for the headers that
 /// determine the length of a request.
@@ -306,9 +306,7 @@ pub fn is_ignored_upgrade(protocols: &[u8]) -> bool {
 
 /// Returns the length of the first line with its line feed, or of all bytes if there is none.
 fn first_line_length(bytes: &[u8]) -> usize {
-    let mut unread = bytes;
-    // `skip_until` cannot fail on a byte slice.
-    unread.skip_until(b'\n').unwrap_or(bytes.len())
+    memchr(b'\n', bytes).map_or(bytes.len(), |position| position + 1)
 }
 
 fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {

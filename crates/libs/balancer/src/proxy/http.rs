@@ -202,7 +202,7 @@ impl Worker {
         // stores in `hooks`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
-            result = self.forward(parts, context, client, &mut deadline) => result,
+            result = self.forward(parts, context, &mut deadline) => result,
             // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
             // its whole connection, which `Client::revoked` watches for.
             () = revoked(&hooks.exchange), if is_http2 => Err(Refusal::revoked()),
@@ -298,10 +298,9 @@ impl Worker {
         &self,
         mut parts: Parts,
         context: RequestContext<'_>,
-        client: &Rc<Client>,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
-        let body = context.body;
+        let RequestContext { client, body, .. } = context;
         let (mut pools, mut route) =
             match requests::prepare(self.current(), &mut parts, context).await? {
                 Prepared::Forward(pools, route) => (pools, route),

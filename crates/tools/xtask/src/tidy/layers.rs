@@ -246,7 +246,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     (
         "libs/balancer-core",
-        &["ipnet", "serde", "serde_json", "thiserror"],
+        &["ipnet", "memchr", "serde", "serde_json", "thiserror"],
     ),
     ("core/mesh-rules", &["serde", "sha2", "thiserror"]),
     (

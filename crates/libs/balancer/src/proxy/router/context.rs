@@ -33,7 +33,7 @@ const SUBSTITUTE_TIME_MAX: Duration = Duration::from_secs(10);
 pub(in crate::proxy) struct RequestContext<'a> {
     /// The instances and connections of the backends that requests have been routed to.
     pub routed: &'a RoutedUpstreams,
-    pub client: &'a Client,
+    pub client: &'a Rc<Client>,
     /// Sends interim (1xx) responses to the client.
     pub interim: &'a Interim<'a>,
     pub hooks: &'a Hooks,
