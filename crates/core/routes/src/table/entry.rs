@@ -81,10 +81,16 @@ impl Entry {
         let Circumstances {
             tls_preference,
             tie_id,
+            is_superseded,
             ..
         } = &self.circumstances;
         let tls_preference_id = tls_preference.as_ref().map(TlsPreference::id);
-        (self.route.rank(), tls_preference_id, *tie_id)
+        (
+            self.route.rank(),
+            *is_superseded,
+            tls_preference_id,
+            *tie_id,
+        )
     }
 
     pub(super) fn can_serve(&self) -> bool {

@@ -291,6 +291,11 @@ pub(super) fn key_count(condition: &Condition) -> usize {
     keys(condition).len()
 }
 
+/// Returns prefixes, one of which starts every path that the condition matches.
+pub(super) fn path_prefixes(condition: &Condition) -> Vec<&str> {
+    keys(condition).iter().map(|key| key.prefix).collect()
+}
+
 /// Every request that matches the condition has one of these keys. They are sorted and distinct.
 fn keys(condition: &Condition) -> Vec<Key<'_>> {
     match condition {

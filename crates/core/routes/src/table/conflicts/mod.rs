@@ -64,6 +64,9 @@ pub(crate) struct Circumstances {
     /// Set if the route ties with a differently protected one of its version. Versions that break
     /// the tie in the same way have the same id.
     pub tie_id: Option<u64>,
+    /// True if a newer version has this router with the same rule and priority, but the two cannot
+    /// share a route.
+    pub is_superseded: bool,
 }
 
 impl Candidate {

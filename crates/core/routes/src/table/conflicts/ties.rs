@@ -9,8 +9,8 @@ use tribune_sorted::SortedSet;
 
 use super::protections::{Protections, fingerprint};
 use super::{Candidate, MatchKey};
-use crate::model::{Condition, PathMatch};
 use crate::table::hosts::Hosts;
+use crate::table::index::path_prefixes;
 
 /// What is compared between two routes with the same precedence.
 struct Outline<'a> {
@@ -81,23 +81,5 @@ impl<'a> Outline<'a> {
             let is_nested = |prefix: &&str| own.starts_with(prefix) || prefix.starts_with(own);
             other.path_prefixes.iter().any(is_nested)
         })
-    }
-}
-
-/// Returns prefixes, one of which starts every path that the condition matches.
-fn path_prefixes(condition: &Condition) -> Vec<&str> {
-    const ANY_PATH: &str = "";
-
-    match condition {
-        Condition::Path(
-            PathMatch::Exact(prefix) | PathMatch::Prefix(prefix) | PathMatch::Below(prefix),
-        ) => vec![prefix],
-        Condition::Any(parts) => parts.iter().flat_map(path_prefixes).collect(),
-        Condition::All(parts) => parts
-            .iter()
-            .map(path_prefixes)
-            .find(|prefixes| !prefixes.contains(&ANY_PATH))
-            .unwrap_or_else(|| vec![ANY_PATH]),
-        _ => vec![ANY_PATH],
     }
 }

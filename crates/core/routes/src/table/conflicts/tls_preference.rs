@@ -137,7 +137,7 @@ impl TlsPreference {
             .iter()
             .filter(|own| own.route.matches(request))
             .collect();
-        // As in `lookup`, routes for another balancer's listener do not compete.
+        // Routes for another balancer's listener do not compete.
         if matching.iter().any(|own| own.route.names_listeners()) {
             matching.retain(|own| !own.lacks_listener);
         }

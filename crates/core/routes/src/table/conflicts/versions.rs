@@ -38,6 +38,7 @@ pub(in crate::table) fn merge_versions(
 ) -> SortedMap<MatchKey, Candidate> {
     if versions.len() > 1 {
         adopt_older_instances(&mut versions, warnings);
+        mark_superseded_routers(&mut versions);
     }
     let mut by_key = SortedMap::<MatchKey, Vec<Vec<Candidate>>>::new();
     for version in versions {
@@ -91,6 +92,24 @@ fn adopt_older_instances(versions: &mut [VersionRoutes], warnings: &mut SortedSe
         let name = RouterName::of(&candidate.route);
         if let Some(more) = name.and_then(|name| adopted.remove(&name)) {
             add_splits(&mut candidate.route, more);
+        }
+    }
+}
+
+/// Lets the newest version get the requests of a router that the versions cannot share.
+fn mark_superseded_routers(versions: &mut [VersionRoutes]) {
+    let mut newest_routers = SortedMap::<RouterName, Vec<&Candidate>>::new();
+    for candidate in versions.iter_mut().flat_map(|version| &mut version.routes) {
+        let Some(name) = RouterName::of(&candidate.route) else {
+            continue;
+        };
+        let definitions = newest_routers.entry(name).or_default();
+        let newer = definitions
+            .iter()
+            .find(|newer| newer.route.has_same_rule_and_priority(&candidate.route));
+        match newer {
+            Some(newer) => candidate.circumstances.is_superseded = newer.key() != candidate.key(),
+            None => definitions.push(candidate),
         }
     }
 }

@@ -422,6 +422,33 @@ fn a_shared_router_does_not_lead_around_a_login_with_the_same_priority() {
 }
 
 #[test]
+fn the_newest_version_gets_a_tied_router_that_the_versions_cannot_share() {
+    let root = [
+        "traefik.enable=true",
+        "traefik.http.routers.root.rule=Host(`a`)",
+        "traefik.http.routers.root.priority=5",
+    ];
+    let admin = [
+        "traefik.http.middlewares.login.basicauth.users=ann:{SHA}x",
+        "traefik.http.routers.admin.rule=Host(`a`) && PathPrefix(`/admin`)",
+        "traefik.http.routers.admin.priority=5",
+        "traefik.http.routers.admin.middlewares=login",
+    ];
+    let compression = [
+        "traefik.http.middlewares.small.compress=true",
+        "traefik.http.routers.root.middlewares=small",
+    ];
+    let both = [&root[..], &admin].concat();
+    for (old, new) in [(&root[..], &both[..]), (&both, &root)] {
+        let new = [new, &compression].concat();
+        let mut table = table(json!({}));
+        register_with_health(&mut table, "shop", &[(old, true), (&new, true)]);
+        let route = &table.lookup(&request("a", "/")).unwrap().entry.route;
+        assert_eq!(route.steps.len(), 1, "{new:?} should compress");
+    }
+}
+
+#[test]
 fn among_equal_priorities_the_name_of_the_service_decides_before_the_name_of_the_router() {
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[ROOT, "root.priority=5"]);
