@@ -252,8 +252,8 @@ impl FrontDoor {
     /// Applies new settings, which take effect from the next request on.
     ///
     /// # Errors
-    /// As for [`FrontDoor::start`] and [`FrontDoor::open`]. If one part fails, such as a listener,
-    /// the rest of the new settings still takes effect.
+    /// Fails for the same reasons as [`FrontDoor::start`] and [`FrontDoor::open`]. If one part
+    /// fails, such as a listener, the rest of the new settings still takes effect.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
         let old = self.scope.borrow().settings.clone();
         let new = ready.scope.settings.clone();

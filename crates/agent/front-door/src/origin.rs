@@ -29,6 +29,14 @@ pub struct Origin(Option<String>);
 /// has last listed it.
 pub(crate) type KeptServices = BTreeMap<String, Origin>;
 
+/// The clusters from which a balancer has its tagged services.
+#[derive(Default)]
+pub(crate) struct Origins {
+    /// The cluster that has listed every service which is not kept.
+    pub listed_by: Origin,
+    pub kept: KeptServices,
+}
+
 /// What the agent says about the cluster that it uses now.
 #[derive(Debug)]
 pub(crate) enum CurrentCluster {

@@ -28,7 +28,7 @@ use tribune_edge::{SharedRow, Source};
 pub(crate) use self::file::TagSelection;
 use self::file::{Contents, Query, QueryResult, SavedFile, SavedRow, TaggedServices};
 use crate::instances::InstanceSink;
-use crate::origin::{KeptServices, Origin};
+use crate::origin::{Origin, Origins};
 
 /// How long a starting balancer waits for the agent before it uses the saved copy. An agent that
 /// works answers sooner, even if it refuses the token. Requests are held meanwhile.
@@ -123,10 +123,13 @@ impl SavedCatalog {
 
     /// Returns where the saved instances with routing tags come from, if they were read with the
     /// same `selection`.
-    pub fn tagged_origins(&self, selection: &TagSelection) -> Option<(Origin, KeptServices)> {
+    pub fn tagged_origins(&self, selection: &TagSelection) -> Option<Origins> {
         let state = self.state();
         let tagged = state.tagged.as_ref()?;
-        (tagged.selection == *selection).then(|| (tagged.origin.clone(), tagged.kept.clone()))
+        (tagged.selection == *selection).then(|| Origins {
+            listed_by: tagged.origin.clone(),
+            kept: tagged.kept.clone(),
+        })
     }
 
     /// Returns the saved instances with routing tags, if they were read with the same `selection`.
@@ -147,16 +150,15 @@ impl SavedCatalog {
         &self,
         selection: TagSelection,
         datacenter_name: &str,
-        origin: Origin,
-        kept: KeptServices,
+        origins: Origins,
         services: Vec<(String, Vec<SharedRow>)>,
     ) {
         self.change(|state| {
             let mut tagged = TaggedServices {
                 selection,
                 datacenter_name: datacenter_name.to_owned(),
-                origin,
-                kept,
+                origin: origins.listed_by,
+                kept: origins.kept,
                 by_service: BTreeMap::new(),
             };
             set_services(&mut tagged, services);

@@ -46,13 +46,7 @@ fn selection() -> TagSelection {
 
 fn record_web(saved: &SavedCatalog) {
     let services = vec![("web".to_owned(), vec![SharedRow::new(instance(80))])];
-    saved.replace_tagged(
-        selection(),
-        "dc1",
-        Origin::default(),
-        KeptServices::new(),
-        services,
-    );
+    saved.replace_tagged(selection(), "dc1", Origins::default(), services);
 }
 
 /// Stops the front door that has `saved`, and returns the copy that its successor finds.

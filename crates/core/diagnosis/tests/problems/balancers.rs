@@ -124,8 +124,8 @@ fn an_earlier_server_finds_no_certificate_in_a_report_of_routes() {
     assert!(serde_json::from_slice::<Vec<CertificateTrouble>>(&json).is_err());
 }
 
-#[test]
-fn the_state_in_a_report_and_the_failing_job_are_one_problem() {
+/// Returns a world in which a balancer's token was deleted, and its report lists `failures`.
+fn balancer_with_deleted_token(failures: Vec<String>) -> World {
     let mut world = World::formed();
     let cause = Cause::TokenNotFound {
         token: TokenUse::Balancer,
@@ -133,28 +133,25 @@ fn the_state_in_a_report_and_the_failing_job_are_one_problem() {
     let job = world.report("n1", Part::BalancerUpdates, "", cause);
     let state = BalancerState {
         address: job.activity.name.clone(),
-        failures: vec!["refused".to_owned()],
+        failures,
         ..BalancerState::default()
     };
     let known = world.outcomes.reports.last_mut().unwrap();
     Arc::make_mut(&mut known.report).balancers.push(state);
+    world
+}
+
+#[test]
+fn the_state_in_a_report_and_the_failing_job_are_one_problem() {
+    let mut world = balancer_with_deleted_token(vec!["refused".to_owned()]);
     world.expect(&["critical: A load balancer on n1 cannot serve some or all of its routes."]);
 }
 
 #[test]
 fn the_cause_is_stated_once_for_a_balancer_whose_token_was_deleted() {
-    let mut world = World::formed();
-    let cause = Cause::TokenNotFound {
-        token: TokenUse::Balancer,
-    };
-    let job = world.report("n1", Part::BalancerUpdates, "", cause);
-    let state = BalancerState {
-        address: job.activity.name.clone(),
-        ..BalancerState::default()
-    };
+    let mut world = balancer_with_deleted_token(Vec::new());
     let known = world.outcomes.reports.last_mut().unwrap();
-    let mut report = Arc::unwrap_or_clone(known.report.clone());
-    report.balancers.push(state);
+    let report = Arc::unwrap_or_clone(known.report.clone());
     known.report = Arc::new(without_token(report));
 
     let problem =

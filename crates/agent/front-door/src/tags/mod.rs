@@ -7,8 +7,9 @@
 //! Invariant: the route table counts as complete only after the first full snapshot, which may
 //! come from the copy on disk. A new, empty cluster removes no routes: see the module `origin`.
 
+mod origin_tracker;
+
 use std::collections::{BTreeSet, HashMap};
-use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,15 +20,14 @@ use tribune_base::task::boxed;
 use tribune_edge::{Edge, SharedRow};
 use tribune_routes::settings::Settings;
 
-use crate::agent_api::{AgentApi, PAUSE_MAX};
+use self::origin_tracker::{OriginTracker, Recheck};
+use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, CatalogEvent, Reader};
-use crate::origin::{CurrentCluster, Doubt, Origin};
+use crate::origin::{CurrentCluster, Doubt, Origins};
 use crate::saved::{AGENT_WAIT_MAX, SavedCatalog, TagSelection};
 use crate::update_failures::UpdateFailures;
 
-/// How often an agent that cannot name its cluster is asked again, because it may be upgraded.
-const UPGRADE_CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// The reader of the catalog pauses while this many updates are waiting.
 const QUEUED_EVENTS_MAX: usize = 256;
 /// The longest that this task works before it yields to other tasks.
@@ -82,11 +82,7 @@ struct Follower {
     restore_at: Option<Instant>,
     /// True while `mirror` holds the copy from disk.
     is_restored: bool,
-    /// The cluster that has listed the services in `mirror`, apart from the kept ones.
-    origin: Origin,
-    /// When to ask the agent for its cluster again. That is needed while services are kept, and
-    /// until the agent has named its cluster.
-    recheck_at: Option<Instant>,
+    origins: OriginTracker,
 }
 
 impl CatalogScope {
@@ -113,18 +109,17 @@ pub(crate) async fn follow(
     let selection = scopes.borrow().selection();
     let saved = progress.saved.as_ref();
     let saved_origins = saved.and_then(|saved| saved.tagged_origins(&selection));
-    let (origin, kept) = saved_origins.unwrap_or_default();
+    let origins = saved_origins.unwrap_or_default();
     let mut follower = Follower {
         edge,
         api: api.clone(),
+        origins: OriginTracker::new(origins.listed_by, progress.doubt.clone()),
         progress,
-        mirror: Mirror::with_kept(kept),
+        mirror: Mirror::with_kept(origins.kept),
         routes_kept_until: HashMap::new(),
         is_hidden: false,
         restore_at: Some(Instant::now() + AGENT_WAIT_MAX),
         is_restored: false,
-        origin,
-        recheck_at: None,
     };
     loop {
         let scope = scopes.borrow_and_update().clone();
@@ -156,10 +151,12 @@ pub(crate) async fn follow(
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until_or_forever(next_expiry) => {}
                 () = sleep_until_or_forever(follower.restore_at) => follower.restore(&scope).await,
-                () = sleep_until_or_forever(follower.recheck_at) => {
-                    let needs_snapshot = follower.recheck_cluster(&scope).await;
-                    if needs_snapshot {
-                        break;
+                () = sleep_until_or_forever(follower.origins.recheck_at()) => {
+                    let current = follower.current_cluster(&scope).await;
+                    match follower.origins.recheck(follower.mirror.kept(), &current) {
+                        Recheck::NeedsSnapshot => break,
+                        Recheck::LearnedOrigin => follower.save_all(&scope),
+                        Recheck::Unchanged => {}
                     }
                 }
                 changed = scopes.changed() => {
@@ -167,7 +164,7 @@ pub(crate) async fn follow(
                         return;
                     }
                     if scopes.borrow().datacenter != scope.datacenter {
-                        follower.forget_origin();
+                        follower.origins.forget(&mut follower.mirror);
                     }
                     break;
                 }
@@ -202,7 +199,7 @@ impl Follower {
     /// Removes the routes that tags have declared, because routing by service tags is off.
     async fn remove_all_routes(&mut self, scope: &CatalogScope) {
         self.progress.problem.send_replace(None);
-        self.forget_origin();
+        self.origins.forget(&mut self.mirror);
         self.apply(vec![CatalogEvent::Update(empty_snapshot())], scope)
             .await;
     }
@@ -226,89 +223,21 @@ impl Follower {
         self.complete();
     }
 
-    /// Lets the next snapshot remove any service, whichever cluster it comes from.
-    fn forget_origin(&mut self) {
-        self.origin = Origin::default();
-        self.mirror.forget_kept();
-        self.progress.doubt.send_replace(None);
-        self.recheck_at = None;
-    }
-
     async fn current_cluster(&self, scope: &CatalogScope) -> CurrentCluster {
         CurrentCluster::ask(&scope.datacenter, |target| self.api.fetch(target)).await
-    }
-
-    /// Asks the agent for its cluster again. Returns true if a kept service may now go. That takes
-    /// a new snapshot, because the last one may be older than a restore.
-    async fn recheck_cluster(&mut self, scope: &CatalogScope) -> bool {
-        let current = self.current_cluster(scope).await;
-        let mut kept_origins = self.mirror.kept().values();
-        if kept_origins.any(|origin| origin.doubt(&current).is_none()) {
-            self.recheck_at = None;
-            return true;
-        }
-        if !self.origin.is_known() {
-            self.origin = current.to_origin().unwrap_or_default();
-            if self.origin.is_known() {
-                self.save_all(scope);
-            }
-        }
-        self.report_doubt(&current);
-        self.schedule_recheck(&current);
-        false
-    }
-
-    /// Decides which services the `current` cluster may not remove, and makes it the origin of all
-    /// others. Returns true if that origin has changed.
-    async fn review_origins(&mut self, current: &CurrentCluster, scope: &CatalogScope) -> bool {
-        let mut origins = self.mirror.kept().values().chain(once(&self.origin));
-        let has_doubt = origins.any(|origin| origin.doubt(current).is_some());
-        if has_doubt && self.restore_at.is_some() {
-            // Load the saved routes first, or there would be nothing to keep.
-            self.restore(scope).await;
-        }
-        self.mirror.review_kept(&self.origin, current);
-        let origin = current.to_origin().unwrap_or_default();
-        let has_changed = origin != self.origin;
-        self.origin = origin;
-        has_changed
-    }
-
-    /// Publishes why services are kept, and logs a change of that reason.
-    fn report_doubt(&self, current: &CurrentCluster) {
-        let kept = self.mirror.kept();
-        let doubt = kept.values().find_map(|origin| origin.doubt(current));
-        let earlier_doubt = self.progress.doubt.send_replace(doubt);
-        match doubt {
-            Some(reason) if earlier_doubt != doubt => tracing::warn!(
-                services = kept.len(),
-                "a load balancer keeps the routes of services that it cannot find, because {reason}"
-            ),
-            None if earlier_doubt.is_some() => {
-                tracing::info!("a load balancer takes all its routes from the catalog again");
-            }
-            _ => {}
-        }
-    }
-
-    fn schedule_recheck(&mut self, current: &CurrentCluster) {
-        let pause = match current {
-            _ if !self.mirror.kept().is_empty() => Some(PAUSE_MAX),
-            CurrentCluster::Unavailable => Some(PAUSE_MAX),
-            CurrentCluster::Unsupported => Some(UPGRADE_CHECK_PAUSE),
-            CurrentCluster::Known(_) => None,
-        };
-        self.recheck_at = pause.map(|pause| Instant::now() + pause);
     }
 
     /// Replaces the tagged services in the copy on disk.
     fn save_all(&self, scope: &CatalogScope) {
         if let Some(saved) = &self.progress.saved {
+            let origins = Origins {
+                listed_by: self.origins.origin().clone(),
+                kept: self.mirror.kept().clone(),
+            };
             saved.replace_tagged(
                 scope.selection(),
                 &scope.settings.tags.datacenter,
-                self.origin.clone(),
-                self.mirror.kept().clone(),
+                origins,
                 self.services(self.mirror.names()),
             );
         }
@@ -344,7 +273,11 @@ impl Follower {
         let mut has_new_origin = false;
         if could_lose_services && scope.settings.routes_from_tags {
             let current = self.current_cluster(scope).await;
-            has_new_origin = self.review_origins(&current, scope).await;
+            if self.restore_at.is_some() && self.origins.has_doubt(self.mirror.kept(), &current) {
+                // Load the saved routes first, or there would be nothing to keep.
+                self.restore(scope).await;
+            }
+            has_new_origin = self.origins.review(&mut self.mirror, &current);
             current_cluster = Some(current);
         }
 
@@ -352,10 +285,9 @@ impl Follower {
         let is_refused = ends_with_refusal && self.mirror.kept().is_empty();
         if is_refused {
             // The hidden services must not come back when the cluster changes.
-            self.forget_origin();
+            self.origins.forget(&mut self.mirror);
         } else if let Some(current) = &current_cluster {
-            self.report_doubt(current);
-            self.schedule_recheck(current);
+            self.origins.report(self.mirror.kept(), current);
         }
         if let Some(saved) = &self.progress.saved {
             if is_refused || !scope.settings.routes_from_tags {
