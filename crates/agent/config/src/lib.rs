@@ -21,6 +21,7 @@ pub mod error;
 pub mod flags;
 mod gossip_pool;
 pub mod hcl;
+pub mod in_place;
 pub mod json;
 pub mod keys_and_defaults;
 mod listen_addresses;

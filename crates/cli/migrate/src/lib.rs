@@ -12,12 +12,14 @@
 pub mod back;
 mod consul;
 mod directory;
+mod fence;
 mod join;
 pub mod plan;
 mod roll_call;
 pub mod run;
 mod security;
 mod servers;
+mod shell;
 pub mod status;
 mod target;
 #[cfg(test)]

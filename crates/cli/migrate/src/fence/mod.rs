@@ -1,0 +1,218 @@
+//! Keeps a Consul server from starting, whoever tries to start it. The *fence* is one new file in
+//! the server's data directory, `raft/peers.json`.
+//!
+//! Consul reads that file before it joins any other agent, in order to recover from an outage. It
+//! exits if the file is not JSON, so the fence is a note for the operator in plain words. A running
+//! server ignores it. The note names its move, so that two moves cannot claim the same server.
+//!
+//! Source: Consul 2.1 documentation, "Disaster recovery"; runs of Consul 1.8.7.
+
+use serde::{Deserialize, Serialize};
+use tribune_config::in_place::FENCE_FILE;
+
+use crate::shell::{Shell, ShellError};
+
+/// The first words of every fence.
+const HEADING: &str = "Tribune has fenced this Consul server.";
+
+/// The data directory of a Consul server, on that server's machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServerDir {
+    /// An absolute path.
+    pub path: String,
+    /// The process that was using the directory when it was found. This is known only on Linux.
+    pub pid: Option<i32>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FenceError {
+    #[error(transparent)]
+    Shell(#[from] ShellError),
+    #[error(
+        "the shell finds no data directory of this Consul server. It must run as root, on the \
+         machine or in the container of that server"
+    )]
+    NotFound,
+    #[error("another move has fenced it, and that move may still be running ({0})")]
+    OtherMove(String),
+    #[error("{0} exists, as during a recovery of Consul. Finish that recovery first")]
+    Occupied(String),
+}
+
+/// One line of the output of `find.sh`.
+struct Candidate<'a> {
+    /// Empty if the server gets its id from its configuration.
+    node_id: &'a str,
+    dir: ServerDir,
+}
+
+/// Finds the data directory of the Consul server with this node id. `hint` is the path to try if no
+/// process has the directory open, or an empty string.
+pub(crate) async fn find(
+    shell: &Shell,
+    node_id: &str,
+    hint: &str,
+) -> Result<ServerDir, FenceError> {
+    let output = shell
+        .run(&[("hint", hint)], include_str!("find.sh"))
+        .await?;
+    choose(&output, node_id).ok_or(FenceError::NotFound)
+}
+
+/// Chooses the directory that has `node_id`, or else the only one that has no node id.
+fn choose(output: &str, node_id: &str) -> Option<ServerDir> {
+    let mut candidates: Vec<_> = output.lines().filter_map(parse_candidate).collect();
+    if let Some(found) = candidates.iter().find(|found| found.node_id == node_id) {
+        return Some(found.dir.clone());
+    }
+    candidates.retain(|candidate| candidate.node_id.is_empty());
+    let first = &candidates.first()?.dir;
+    let is_unique = candidates.iter().all(|other| other.dir.path == first.path);
+    is_unique.then(|| first.clone())
+}
+
+fn parse_candidate(line: &str) -> Option<Candidate<'_>> {
+    let mut fields = line.strip_prefix("server\t")?.splitn(3, '\t');
+    let pid = fields.next()?.parse().ok();
+    let node_id = fields.next()?.trim();
+    let path = fields.next()?.to_owned();
+    Some(Candidate {
+        node_id,
+        dir: ServerDir { path, pid },
+    })
+}
+
+/// Fences the server for the move `move_id`, and verifies that. Repeating this changes nothing.
+pub(crate) async fn place(shell: &Shell, dir: &ServerDir, move_id: &str) -> Result<(), FenceError> {
+    let file = dir.fence_file();
+    let text = note(move_id);
+    let found = shell
+        .run(
+            &[("file", &file), ("text", &text)],
+            include_str!("place.sh"),
+        )
+        .await?;
+    if found.contains(&mark(move_id)) {
+        Ok(())
+    } else if found.contains(HEADING) {
+        Err(FenceError::OtherMove(file))
+    } else {
+        Err(FenceError::Occupied(file))
+    }
+}
+
+/// Removes the fence of the move `move_id`. The fence of any other move stays.
+pub(crate) async fn remove(
+    shell: &Shell,
+    dir: &ServerDir,
+    move_id: &str,
+) -> Result<(), FenceError> {
+    remove_if_marked(shell, dir, &mark(move_id)).await
+}
+
+async fn remove_if_marked(shell: &Shell, dir: &ServerDir, mark: &str) -> Result<(), FenceError> {
+    let variables = [("file", &*dir.fence_file()), ("mark", mark)];
+    shell.run(&variables, include_str!("remove.sh")).await?;
+    Ok(())
+}
+
+impl ServerDir {
+    pub fn fence_file(&self) -> String {
+        format!("{}/{FENCE_FILE}", self.path)
+    }
+}
+
+fn note(move_id: &str) -> String {
+    format!(
+        "{HEADING}\n\
+         Consul does not start while this file exists. Do not delete it: once Tribune has served,\n\
+         Consul's data here is out of date. To return to Consul, use `tribune migrate back`, or\n\
+         `tribune migrate run -undo` if the move is unfinished.\n\
+         {}\n",
+        mark(move_id)
+    )
+}
+
+fn mark(move_id: &str) -> String {
+    format!("Move: {move_id}.")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::shell::Shells;
+
+    fn shell() -> Shell {
+        Shells::default().on("a", [127, 0, 0, 1].into())
+    }
+
+    /// Makes the data directory of a Consul server with this node id.
+    fn server_dir(node_id: &str) -> (tempfile::TempDir, String) {
+        let dir = tempfile::Builder::new()
+            .prefix("it's a ")
+            .tempdir()
+            .unwrap();
+        fs::create_dir(dir.path().join("raft")).unwrap();
+        fs::write(dir.path().join("raft/peers.info"), "").unwrap();
+        fs::write(dir.path().join("node-id"), node_id).unwrap();
+        let path = dir.path().to_str().unwrap().to_owned();
+        (dir, path)
+    }
+
+    #[tokio::test]
+    async fn only_the_move_that_has_placed_a_fence_can_use_or_remove_it() {
+        let (_dir, path) = server_dir("fenced");
+        let dir = find(&shell(), "fenced", &path).await.unwrap();
+        for _ in 0..2 {
+            place(&shell(), &dir, "first").await.unwrap();
+        }
+        let text = fs::read_to_string(dir.fence_file()).unwrap();
+        assert!(serde_json::from_str::<serde_json::Value>(&text).is_err());
+
+        let second = place(&shell(), &dir, "second").await;
+        assert!(
+            matches!(second, Err(FenceError::OtherMove(_))),
+            "{second:?}"
+        );
+        remove(&shell(), &dir, "second").await.unwrap();
+        assert!(fs::exists(dir.fence_file()).unwrap());
+        for _ in 0..2 {
+            remove(&shell(), &dir, "first").await.unwrap();
+            assert!(!fs::exists(dir.fence_file()).unwrap());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_for_a_recovery_is_left_alone() {
+        let (_dir, path) = server_dir("recovering");
+        let dir = ServerDir { path, pid: None };
+        fs::write(dir.fence_file(), "[]").unwrap();
+        let placed = place(&shell(), &dir, "first").await;
+        assert!(matches!(placed, Err(FenceError::Occupied(_))), "{placed:?}");
+        remove(&shell(), &dir, "first").await.unwrap();
+        assert_eq!(fs::read_to_string(dir.fence_file()).unwrap(), "[]");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_directory_is_found_by_the_process_that_has_its_log_open() {
+        let (dir, path) = server_dir("running");
+        let _log = fs::File::create(dir.path().join("raft/raft.db")).unwrap();
+        let found = find(&shell(), "running", "").await.unwrap();
+        assert_eq!(found.path, path);
+        assert!(found.pid.is_some());
+    }
+
+    #[test]
+    fn the_node_id_decides_between_several_servers() {
+        let path = |output, node_id| choose(output, node_id).map(|dir| dir.path);
+        let output = "Welcome\nserver\t1\ta\t/a\nserver\t2\tb\t/b\nserver\t3\t\t/c\n";
+        assert_eq!(path(output, "b").unwrap(), "/b");
+        assert_eq!(path(output, "c").unwrap(), "/c");
+        assert_eq!(path("server\t1\ta\t/a\n", "b"), None);
+        assert_eq!(path("server\t1\t\t/a\nserver\t2\t\t/b\n", "b"), None);
+    }
+}
