@@ -44,6 +44,11 @@ pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 /// The limit is short because the check runs while Tribune takes over from Consul, when neither of
 /// them accepts writes.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
+/// How long a Consul server that accepts connections gets to exit. `tribune migrate` fences the old
+/// servers, and a fenced server listens for a moment each time its supervisor starts it.
+const FAILED_START_TIME_MAX: Duration = Duration::from_secs(2);
+/// The pause between two connections to a Consul server that may be exiting.
+const PROBE_RETRY_TIME: Duration = Duration::from_millis(15);
 /// The pause before this server tries again to catch up with a leader.
 const CATCH_UP_RETRY_TIME: Duration = Duration::from_millis(250);
 /// During a migration from or to Consul, an operator can make this cluster visible to Consul's
@@ -331,12 +336,26 @@ async fn probe(
     if is_taken(address) {
         return Ok(());
     }
-    match connect(address).await {
-        Ok(_) => Err(ModeRefusal::StillAnswers {
-            name: consul_server.name.clone(),
-            address,
-        }),
-        Err(error) => require_stopped(&consul_server.name, error.kind(), change),
+    if let Err(error) = connect(address).await {
+        return require_stopped(&consul_server.name, error.kind(), change);
+    }
+    let exit = timeout(FAILED_START_TIME_MAX, await_refusal(address)).await;
+    exit.map_err(|_| ModeRefusal::StillAnswers {
+        name: consul_server.name.clone(),
+        address,
+    })
+}
+
+/// Returns once `address` refuses a connection.
+async fn await_refusal(address: SocketAddr) {
+    loop {
+        match connect(address).await {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => return,
+            // A server sends nothing on this connection, so it becomes readable when it is closed.
+            Ok(connection) => drop(connection.readable().await),
+            Err(_) => {}
+        }
+        tokio::time::sleep(PROBE_RETRY_TIME).await;
     }
 }
 
@@ -631,6 +650,22 @@ mod tests {
             ..ModeServer::default()
         };
         assert_eq!(probe(&server, &change, &[own]).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_server_that_listens_only_for_a_moment_has_stopped() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = ConsulServer {
+            address: Some(listener.local_addr().unwrap()),
+            ..consul_server("a", true)
+        };
+        let change = ModeChange {
+            mode: api::Mode::Serving,
+            stopped: vec!["a".to_owned()],
+        };
+        let exit = async move { drop(listener.accept().await) };
+        let (probed, ()) = tokio::join!(probe(&server, &change, &[]), exit);
+        assert_eq!(probed, Ok(()));
     }
 
     #[test]
