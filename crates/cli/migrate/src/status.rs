@@ -38,6 +38,7 @@ const FOREIGN_ADVICE: &str = "The gossip pool has servers of another cluster. Un
 struct Status {
     mode: Mode,
     accepts_writes: bool,
+    has_leader: bool,
     tribune_servers: Vec<Agent>,
     /// Tribune's servers in the pool that are not part of this cluster.
     foreign_servers: Vec<Agent>,
@@ -92,6 +93,7 @@ fn group_members(report: &ModeReport, foreign: &[ModeServer], members: &[Member]
     let mut status = Status {
         mode: report.mode,
         accepts_writes: report.accepts_writes,
+        has_leader: report.has_leader,
         tribune_servers: Vec::new(),
         foreign_servers: Vec::new(),
         consul_servers: Vec::new(),
@@ -144,6 +146,10 @@ fn render_text(status: &Status) -> String {
 }
 
 fn describe_mode(status: &Status) -> &'static str {
+    // Without a leader, the mode may be out of date, and a new cluster has not chosen one yet.
+    if !status.has_leader {
+        return "Tribune has no leader. Start all of its servers.";
+    }
     match status.mode {
         Mode::Serving if !status.accepts_writes => {
             "Tribune refuses writes while Consul's servers run. Stop them."
@@ -185,6 +191,12 @@ mod tests {
 
     use super::*;
     use crate::testing::{agent, client};
+
+    #[test]
+    fn a_cluster_without_a_leader_is_not_said_to_serve() {
+        let text = render_text(&group_members(&ModeReport::default(), &[], &[]));
+        assert!(text.starts_with("Tribune has no leader."), "{text}");
+    }
 
     #[tokio::test]
     async fn a_server_outside_a_cluster_that_has_formed_belongs_to_another() {

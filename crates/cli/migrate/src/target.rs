@@ -84,14 +84,31 @@ impl Tribune {
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
         let report = self.retry(is_transient, async || consul::get(&self.client, PATH).await);
-        report.await.map_err(|error| match error.status() {
-            Some(404) => Failure::text(format!(
-                "{address} is not a Tribune agent that can migrate: check -tribune-addr"
-            )),
-            _ => Failure::text(format!(
-                "Cannot read the mode of Tribune at {address}: {error}"
-            )),
-        })
+        let error = match report.await {
+            Ok(report) => return Ok(report),
+            Err(error) => error,
+        };
+        Err(Failure::text(match error.status() {
+            Some(404) => {
+                format!("{address} is not a Tribune agent that can migrate: check -tribune-addr")
+            }
+            Some(403) if self.lacks_leader().await => format!(
+                "Tribune at {address} has no leader, so it cannot check your token. Start all of \
+                 its servers"
+            ),
+            Some(403) => format!(
+                "Tribune at {address} refuses your token: {error}. Use a management token. Until \
+                 the move, the new servers know only the one with which `migrate plan` was run"
+            ),
+            _ => format!("Cannot read the mode of Tribune at {address}: {error}"),
+        }))
+    }
+
+    /// True if the server says that it knows no leader. This request needs no token, which matters
+    /// because a new cluster has no tokens until its first election.
+    async fn lacks_leader(&self) -> bool {
+        let leader = consul::get::<String>(&self.client, "/v1/status/leader").await;
+        leader.is_ok_and(|address| address.is_empty())
     }
 
     /// Polls Tribune's mode until `can_believe` accepts a report.
@@ -349,6 +366,7 @@ mod tests {
     use tribune_client::Config;
 
     use super::*;
+    use crate::testing::{agent, client};
 
     /// Whether the mode can be read from a server that answers with these statuses in turn.
     fn can_report(statuses: &'static [u16]) -> bool {
@@ -375,6 +393,25 @@ mod tests {
     fn a_call_outlasts_an_election_but_not_a_refusal() {
         assert!(can_report(&[500, 500, 200]));
         assert!(!can_report(&[409, 200]));
+    }
+
+    #[tokio::test]
+    async fn a_refused_token_is_blamed_only_if_the_cluster_has_a_leader() {
+        for (leader, expected) in [("", "has no leader"), ("10.0.0.1:8300", "`migrate plan`")] {
+            let answers = serde_json::json!({ PATH: 403, "/v1/status/leader": leader });
+            let tribune = Tribune::new(client(agent(answers)));
+            let text = tribune.report().await.unwrap_err().text.unwrap();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_restore_that_is_refused_for_good_is_not_repeated() {
+        let tribune = Tribune::new(client(agent(serde_json::json!({ "/v1/snapshot": 422 }))))
+            .with_retries(Duration::from_secs(3600));
+        let restore = tribune.restore(Bytes::new(), 1);
+        let ended = tokio::time::timeout(Duration::from_secs(30), restore).await;
+        assert!(ended.unwrap().is_err());
     }
 
     #[test]
