@@ -35,7 +35,7 @@ class Migration:
 
     def start_tribune_servers(self) -> None:
         """Runs `plan`, and starts the servers with the files that it writes."""
-        self._wait_for_consul()
+        self.wait_for_consul()
         self._plan()
         for server in self.tribune_servers:
             server.config_dir.mkdir(parents=True)
@@ -53,7 +53,7 @@ class Migration:
 
     def undo_move(self) -> None:
         self.finish(PAGE.block("undo"))
-        self._wait_for_consul()
+        self.wait_for_consul()
 
     def start_empty_consul_servers(self) -> None:
         """Runs `back -prepare`, and starts the old servers with the file that it writes."""
@@ -71,7 +71,7 @@ class Migration:
     def go_back(self) -> None:
         self.finish(PAGE.block("back"))
         self.fleet.servers = self.consul_servers
-        self._wait_for_consul()
+        self.wait_for_consul()
 
     def undo_way_back(self) -> None:
         self.finish(PAGE.block("back").rstrip() + f" -undo -stop-command='{_STOP_COMMAND}'")
@@ -79,6 +79,12 @@ class Migration:
     def remaining_consul_agents(self) -> set[str]:
         status = json.loads(self.finish(PAGE.block("status").rstrip() + " -format=json"))
         return {agent["Name"] for agent in status["ConsulClients"]}
+
+    def wait_for_consul(self) -> None:
+        # Autopilot's report may be seconds old. One that includes this write is current.
+        api = leader(self.consul_servers).api
+        eventually(lambda: api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
+        _wait_until_healthy(self.consul_servers, api.get("/v1/kv/healthy")[0]["ModifyIndex"])
 
     def finish(self, script: str) -> str:
         """Runs commands of the guide, which must succeed, and returns their output."""
@@ -141,12 +147,6 @@ class Migration:
         path = f"{self._sandbox.directory}/bin:{os.environ['PATH']}"
         env = {"PATH": path, "CONSUL_HTTP_TOKEN": self.fleet.token}
         return self._sandbox.start("migrate", "sh", "-ec", script, env=env)
-
-    def _wait_for_consul(self) -> None:
-        # Autopilot's report may be seconds old. One that includes this write is current.
-        api = leader(self.consul_servers).api
-        eventually(lambda: api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
-        _wait_until_healthy(self.consul_servers, api.get("/v1/kv/healthy")[0]["ModifyIndex"])
 
     def _install_programs(self) -> None:
         """Provides `tribune`, and an `ssh` that hands its arguments to this process."""

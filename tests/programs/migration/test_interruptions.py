@@ -14,6 +14,7 @@ from migration import PAGE, Migration
 
 RUN_STEPS = [
     "Checking",
+    "Fencing",
     "Stopping the spare",
     "Waiting until",
     "Stopping the last",
@@ -84,7 +85,7 @@ def witness(migration: Migration) -> Witness:
     return witness
 
 
-@pytest.mark.parametrize("step", ["Waiting until", "Saving", "Stopping the leader"])
+@pytest.mark.parametrize("step", ["Fencing", "Waiting until", "Saving", "Stopping the leader"])
 def test_a_killed_move_can_be_undone(migration: Migration, witness: Witness, step: str) -> None:
     migration.kill_at(PAGE.block("run"), step)
     witness.verify_one_cluster_at_most()
@@ -94,8 +95,8 @@ def test_a_killed_move_can_be_undone(migration: Migration, witness: Witness, ste
 
 
 def test_a_move_continues_after_a_kill_at_each_step(migration: Migration, witness: Witness) -> None:
-    kill_at_each(migration, witness, PAGE.block("run").rstrip() + " -trust-snapshot", RUN_STEPS)
-    migration.move("-trust-snapshot")
+    kill_at_each(migration, witness, PAGE.block("run"), RUN_STEPS)
+    migration.move()
     witness.verify_nothing_is_lost()
 
 

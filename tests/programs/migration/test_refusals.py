@@ -76,6 +76,14 @@ def test_files_without_the_default_token_get_no_plan(migration: Migration) -> No
     assert "acl.tokens.default is set on" in one_line(migration.refusal(plan, MUST_CHANGE))
 
 
+def test_a_token_other_than_the_planners_is_explained(migration: Migration) -> None:
+    api = leader(migration.consul_servers).api
+    token = api.put("/v1/acl/token", {"Policies": [{"Name": "global-management"}]})
+    for block in ("run", "status"):
+        output = migration.refusal(command(block, f"-token={token['SecretID']}"))
+        assert "only the one with which `migrate plan` was run" in output
+
+
 def test_a_new_server_with_other_settings_stops_the_move(migration: Migration) -> None:
     server = new_follower(migration)
     restart(server, {"acl": {"down_policy": "allow", "tokens": {"default": ""}}})
@@ -163,7 +171,7 @@ def test_a_move_that_was_interrupted_in_the_gap_says_what_to_do(migration: Migra
     move = "exec " + command("run", f"-stop-command='{twice}'")
     assert "add -undo" in migration.kill_at(move, "Stopping the leader", signal.SIGINT)
     elsewhere = command("undo", f"-dir={directory}/elsewhere")
-    assert "start all of Consul's servers" in migration.refusal(elsewhere)
+    assert "in its own directory" in migration.refusal(elsewhere)
     assert "migrate run -undo" in migration.refusal(PAGE.block("back"))
     migration.undo_move()
 

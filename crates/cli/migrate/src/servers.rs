@@ -45,6 +45,9 @@ pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
 /// The pause between two checks while waiting for servers to change state. It is short, because
 /// several of these pauses prolong the write outage during the switch between Consul and Tribune.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(15);
+/// How long a fenced Consul server may listen on its Raft port before it exits. That normally takes
+/// a few milliseconds, but it opens its log in between.
+const FAILED_START_TIME_MAX: Duration = Duration::from_secs(2);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// The connect timeout for a server that the operator has declared to be switched off. It is short,
 /// because no answer is expected.
@@ -119,6 +122,44 @@ pub(crate) async fn probe(
         (name.clone(), liveness)
     });
     join_all(probes).await.into_iter().collect()
+}
+
+/// Works like [`probe`], but does not count a server as running if it exits at once. A fenced
+/// server does that each time its supervisor starts it.
+///
+/// Making sure that a server keeps running takes seconds, so those in `known_running` are exempt.
+pub(crate) async fn probe_settled(
+    servers: &Servers,
+    switched_off: &[String],
+    known_running: &[String],
+) -> SortedMap<String, Liveness> {
+    let probed = probe(servers, switched_off).await;
+    let settled = servers.iter().map(async |(name, address)| {
+        let liveness = *probed.get(name)?;
+        let is_new = liveness == Liveness::Running && !known_running.contains(name);
+        if is_new
+            && timeout(FAILED_START_TIME_MAX, await_refusal(*address))
+                .await
+                .is_ok()
+        {
+            return Some((name.clone(), Liveness::Stopped));
+        }
+        Some((name.clone(), liveness))
+    });
+    join_some(settled).await.into_iter().collect()
+}
+
+/// Returns once `address` refuses a connection.
+async fn await_refusal(address: SocketAddr) {
+    loop {
+        match TcpStream::connect(address).await {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => return,
+            // A server sends nothing on this connection, so it becomes readable when it is closed.
+            Ok(connection) => drop(connection.readable().await),
+            Err(_) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Requests that servers be stopped or started, either by running the operator's shell command or
@@ -395,6 +436,20 @@ mod tests {
                 "{entry}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_listens_only_for_a_moment_does_not_run() {
+        let exiting = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let staying = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let servers = Servers::from([
+            ("exiting".to_owned(), exiting.local_addr().unwrap()),
+            ("staying".to_owned(), staying.local_addr().unwrap()),
+        ]);
+        let exit = async move { drop(exiting.accept().await) };
+        let (probed, ()) = tokio::join!(probe_settled(&servers, &[], &[]), exit);
+        assert_eq!(probed.get("exiting"), Some(&Liveness::Stopped));
+        assert_eq!(probed.get("staying"), Some(&Liveness::Running));
     }
 
     #[test]

@@ -93,6 +93,27 @@ pub(crate) async fn place(shell: &Shell, dir: &ServerDir, move_id: &str) -> Resu
             include_str!("place.sh"),
         )
         .await?;
+    require_own(&found, move_id, file)
+}
+
+/// Returns true if the server has the fence of the move `move_id`, and false if it has no fence.
+pub(crate) async fn is_placed(
+    shell: &Shell,
+    dir: &ServerDir,
+    move_id: &str,
+) -> Result<bool, FenceError> {
+    let file = dir.fence_file();
+    let found = shell
+        .run(&[("file", &file)], include_str!("read.sh"))
+        .await?;
+    if found.is_empty() {
+        return Ok(false);
+    }
+    require_own(&found, move_id, file).map(|()| true)
+}
+
+/// Fails unless `found`, the content of `file`, is the fence of the move `move_id`.
+fn require_own(found: &str, move_id: &str, file: String) -> Result<(), FenceError> {
     if found.contains(&mark(move_id)) {
         Ok(())
     } else if found.contains(HEADING) {
@@ -196,9 +217,12 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.fence_file()).unwrap(), "[]");
     }
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_directory_is_found_by_the_process_that_has_its_log_open() {
+        // Only Linux lists the files that a process has open.
+        if !fs::exists("/proc/self/fd").unwrap() {
+            return;
+        }
         let (dir, path) = server_dir("running");
         let _log = fs::File::create(dir.path().join("raft/raft.db")).unwrap();
         let found = find(&shell(), "running", "").await.unwrap();

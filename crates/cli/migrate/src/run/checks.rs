@@ -14,9 +14,11 @@ use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_cli_base::{Console, Failure, Parsed};
 
 use super::decision::{Halt, Stage};
+use super::fences::{self, Machines};
 use super::journal::Journal;
+use super::other_move::NO_JOURNAL;
 use super::reach::{self, PortTests};
-use super::{agents, gossip, tls};
+use super::{agents, gossip, reserve, tls};
 use crate::consul::{self, Member};
 use crate::directory::Directory;
 use crate::plan::findings::{self, Finding, Severity};
@@ -29,12 +31,6 @@ use crate::{listed, security};
 
 pub(super) const NOT_IN_POOL: &str = "Tribune sees no running Consul server in its gossip \
     pool. Start its servers with the files from `migrate plan`, while Consul's servers run";
-
-/// Advice for errors which suggest that some of Consul's servers are stopped. An interrupted move
-/// may have stopped them, and its record of progress (the journal) would then be in another
-/// directory.
-pub(super) const NO_JOURNAL: &str = "This directory has no unfinished move. If one was \
-    interrupted, name its directory with -dir, or start all of Consul's servers again";
 
 const IN_STANDBY: &str = "Tribune has the mode standby, as during a way back, so Consul may have \
     older data. Continue or undo `migrate back` in its own directory. To replace Tribune's data \
@@ -49,13 +45,9 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Runs the checks that precede a migration from Consul, and returns the initial record of the
-    /// migration's progress.
-    ///
-    /// If the checks pass, this also puts Tribune into `Mode::Withdrawn`. Its servers then refuse
-    /// writes and do not advertise themselves as servers in gossip, so that no agent uses them
-    /// before they have Consul's data.
-    pub async fn run(&self, console: &mut Console) -> Result<Journal, Failure> {
+    /// Runs the checks that precede a migration from Consul. Returns the initial record of the
+    /// migration's progress, and the snapshot with which the restore was rehearsed.
+    pub async fn run(&self, console: &mut Console) -> Result<(Journal, Bytes), Failure> {
         let report = self.tribune.report().await?;
         let old_servers = self.running_consul_servers(&report).await?;
         let survey = Survey::read(self.routes).await?;
@@ -84,29 +76,34 @@ impl Checks<'_> {
             )));
         }
 
-        found.extend(self.repeat_plan_checks(&survey, leader).await?);
+        let data_dir = &leader.info.debug_config.data_dir;
+        let machines = Machines::new(self.flags, &old_servers);
+        let (fences, fence_errors) = machines.find_dirs(&survey, data_dir).await;
+        found.extend(fences::findings(&fence_errors));
 
-        console.eprint(&findings::text(&found));
-        if found.iter().any(blocks_move) && !self.flags.bool("force") {
-            return Err(Failure::text(
-                "Nothing was changed. Fix this first, or add -force",
-            ));
-        }
-        let stopped_servers = Vec::new();
-        let withdrawn = self.tribune.set(Mode::Withdrawn, stopped_servers).await?;
-        Ok(Journal {
-            mode_index: withdrawn.index,
+        consul::allow_snapshot(&leader.client).await;
+        // This snapshot only serves the rehearsal, so it need not have the latest writes.
+        let is_stale = true;
+        let archive = consul::snapshot(&leader.client, is_stale).await?;
+        reserve::take(self.directory, &archive)?;
+        found.extend(self.repeat_plan_checks(&survey, archive.clone()).await?);
+
+        judge(console, self.flags, &found)?;
+        let journal = Journal {
+            mode_index: report.index,
             stage: Stage::UnderWay,
             servers: old_servers,
             agents: clients.iter().map(|agent| agent.name.clone()).collect(),
-            data_dir: leader.info.debug_config.data_dir.clone(),
+            data_dir: data_dir.clone(),
             gossip_addresses: survey
                 .agents()
                 .filter(|agent| agent.is_server())
                 .filter_map(Member::gossip_address)
                 .collect(),
+            fences,
             ..Journal::default()
-        })
+        };
+        Ok((journal, archive))
     }
 
     /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
@@ -190,13 +187,9 @@ impl Checks<'_> {
     async fn repeat_plan_checks(
         &self,
         survey: &Survey,
-        leader: &ReachedLeader,
+        archive: Bytes,
     ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_cluster(survey);
-        consul::allow_snapshot(&leader.client).await;
-        // This snapshot only serves the trial restore, so it need not have the latest writes.
-        let is_stale = true;
-        let archive = consul::snapshot(&leader.client, is_stale).await?;
         found.extend(self.check_snapshot(archive, survey).await?);
         found.retain(blocks_move);
         Ok(found)
@@ -220,6 +213,21 @@ impl Checks<'_> {
         }
         Ok(found)
     }
+}
+
+/// Prints `found`, and fails if one of them blocks the move, unless `-force` is given.
+pub(super) fn judge(
+    console: &mut Console,
+    flags: &Parsed,
+    found: &[Finding],
+) -> Result<(), Failure> {
+    console.eprint(&findings::text(found));
+    if found.iter().any(blocks_move) && !flags.bool("force") {
+        return Err(Failure::text(
+            "Nothing was changed. Fix this first, or add -force",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns true if `finding` is something that the operator must change before the move.
@@ -266,7 +274,8 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
 /// would later refuse to take over because of that server. It is better to find that out before the
 /// migration interrupts writes.
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
-    let mut maybe_running = servers::probe(&servers::failed_in_pool(report), switched_off).await;
+    let failed = servers::failed_in_pool(report);
+    let mut maybe_running = servers::probe_settled(&failed, switched_off, &[]).await;
     maybe_running.retain(|_, liveness| *liveness != Liveness::Stopped);
     let Some(first) = maybe_running.keys().next() else {
         return Ok(());

@@ -40,8 +40,8 @@ pub(super) struct Facts {
     /// server does not answer.
     pub raft: Option<RaftState>,
     /// True if Consul is known not to have run since the snapshot was verified. Either this process
-    /// verified the snapshot and has monitored Consul's servers ever since, or the operator has
-    /// confirmed it with `-trust-snapshot`.
+    /// verified the snapshot and has monitored Consul's servers ever since, or they have been
+    /// fenced all the time, or the operator has confirmed it with `-trust-snapshot`.
     pub is_snapshot_trusted: bool,
 }
 
@@ -174,21 +174,23 @@ pub(super) enum Halt {
     UnknownVoter(String),
     #[error(
         "{0} is Consul's only voter, so it goes on accepting writes. A server that leaves \
-         gracefully causes this. Start the other servers again, and stop them without a leave"
+         gracefully causes this. Undo the move, and next time stop the servers without a leave"
     )]
     SoleVoter(String),
     #[error(
         "Nothing shows that {0} led Consul until the other servers stopped, so it may lack \
-         acknowledged writes. Start the other servers again"
+         acknowledged writes. Undo the move"
     )]
     NotLastLeader(String),
-    #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
+    #[error(
+        "All of Consul's servers are stopped, and there is no verified snapshot. Undo the move"
+    )]
     NoSnapshot,
     /// The snapshot had every acknowledged write when Consul's leader was stopped. But Consul may
     /// have run again since, and accepted more writes.
     #[error(
-        "All of Consul's servers are stopped, and this command cannot tell whether they have run \
-         since the snapshot. If none has, add -trust-snapshot. Otherwise start them again"
+        "All of Consul's servers are stopped, and not all were fenced, so they may have run \
+         since the snapshot. If none has, add -trust-snapshot. Otherwise undo the move"
     )]
     UnwatchedSnapshot,
     #[error(

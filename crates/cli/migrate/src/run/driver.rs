@@ -17,6 +17,7 @@ use tribune_cli_base::{Console, Failure, Parsed};
 use super::decision::{self, Facts, Lead, Saved, Stage, Step};
 use super::journal::{JOURNAL, Journal, SNAPSHOT};
 use super::leader::Leader;
+use super::reserve;
 use crate::directory::Directory;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes};
 use crate::target::Tribune;
@@ -28,6 +29,13 @@ const GOSSIP_TIME: Duration = Duration::from_secs(2);
 /// output.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
+/// Why a move has ended early.
+pub(super) enum Unfinished {
+    /// The operator has sent a signal, and decides how to go on.
+    Interrupted(Failure),
+    Failed(Failure),
+}
+
 pub(super) struct Driver<'a> {
     directory: &'a Directory,
     journal: Journal,
@@ -38,9 +46,11 @@ pub(super) struct Driver<'a> {
     stop_requests: Requests,
     /// The servers that the operator has declared as stopped, with the flag `-stopped`.
     declared_stopped: Vec<String>,
-    /// True if Consul is known not to have run since its snapshot was verified: either this process
-    /// did the verifying, or the operator has passed `-trust-snapshot`. It is not saved, because
-    /// someone could start Consul and write to it between two runs.
+    /// The servers that ran at the last observation. Any other server that accepts a connection may
+    /// be a fenced one that is about to exit.
+    known_running: Vec<String>,
+    /// True if Consul is known not to have run since its snapshot was verified: this process did
+    /// the verifying, or the fences have stood since, or the operator has passed `-trust-snapshot`.
     is_snapshot_trusted: bool,
     /// How long one step of the migration, such as stopping a server, may be retried before the
     /// command fails.
@@ -65,29 +75,37 @@ impl<'a> Driver<'a> {
             .lead
             .as_ref()
             .map(|lead| lead.server.clone());
+        let known_running = match &recorded_leader {
+            Some(leader) => vec![leader.clone()],
+            None => journal.servers.keys().cloned().collect(),
+        };
         Ok(Driver {
             directory,
+            known_running,
+            is_snapshot_trusted: journal.is_snapshot_fenced || flags.bool("trust-snapshot"),
             journal,
             tribune,
             leader_connection: Leader::new(routes, recorded_leader),
             time_max: crate::timeout(flags, stop_requests.is_manual())?,
             stop_requests,
             declared_stopped: flags.list("stopped").to_vec(),
-            is_snapshot_trusted: flags.bool("trust-snapshot"),
             announced_stops: BTreeSet::new(),
             leader_error: None,
         })
     }
 
-    pub async fn run(mut self, console: &mut Console) -> Result<(), Failure> {
-        if let Err(failure) = interruptible(self.step_until_done(console)).await {
-            self.stop_requests.cancel();
-            return Err(Failure::multiline(format!(
-                "{}.\nThe move is not complete. Run this command again to continue it, or add \
-                 -undo to return to Consul",
-                failure.text.unwrap_or_default()
-            )));
-        }
+    pub async fn run(mut self, console: &mut Console) -> Result<(), Unfinished> {
+        let steps = async { Ok(self.step_until_done(console).await) };
+        let unfinished = match interruptible(steps).await {
+            Ok(Ok(())) => return self.complete(console).await.map_err(Unfinished::Failed),
+            Ok(Err(failure)) => Unfinished::Failed(failure),
+            Err(interruption) => Unfinished::Interrupted(interruption),
+        };
+        self.stop_requests.cancel();
+        Err(unfinished)
+    }
+
+    async fn complete(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line(&format!(
             "The gap was {}.",
             seconds(since(self.journal.quorum_ms))
@@ -148,15 +166,21 @@ impl<'a> Driver<'a> {
     async fn observe(&mut self) -> Result<Facts, Failure> {
         let report = self.tribune.report().await?;
         self.journal.servers.extend(servers::alive_in_pool(&report));
+        let probed = servers::probe_settled(
+            &self.journal.servers,
+            &self.declared_stopped,
+            &self.known_running,
+        );
         let mut facts = Facts {
             is_serving: report.mode == Mode::Serving,
             restored_index: report.restored_backup_index,
-            servers: servers::probe(&self.journal.servers, &self.declared_stopped).await,
+            servers: probed.await,
             is_snapshot_trusted: self.is_snapshot_trusted,
             has_tribune_leader: report.has_leader,
             ..Facts::default()
         };
         let running = facts.with(Liveness::Running);
+        self.known_running.clone_from(&running);
         // List the stopped Consul servers whose stop Tribune has not yet announced by gossip.
         // Client agents may still send requests to them.
         facts.lingering = self.unannounced_stops(facts.with(Liveness::Stopped));
@@ -217,6 +241,7 @@ impl<'a> Driver<'a> {
                 // server can answer only stale reads.
                 let is_stale = true;
                 let archive = consul::snapshot(self.leader_connection.client()?, is_stale).await?;
+                reserve::release(self.directory)?;
                 self.directory.write(SNAPSHOT, &archive)?;
                 self.set_saved(Some(saved))
             }
@@ -292,11 +317,13 @@ impl<'a> Driver<'a> {
     /// Tribune may take over only if both of these are set:
     ///
     /// - `is_verified`: the snapshot was complete when it was checked. This is saved to disk.
-    /// - `is_snapshot_trusted`: Consul has not run since that check. This holds only for the
-    ///   current run of this command.
+    /// - `is_snapshot_trusted`: Consul has not run since that check. This outlasts the current run
+    ///   of this command only if all servers are fenced.
     fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
         let saved = self.journal.progress.saved.clone();
         if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
+            let are_all_fenced = self.journal.unfenced_servers().next().is_none();
+            self.journal.is_snapshot_fenced = are_all_fenced;
             self.set_saved(Some(Saved {
                 is_verified: true,
                 ..saved

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use super::decision::{Progress, Stage};
+use super::fences::Fences;
 use crate::servers::Servers;
 
 pub(super) const JOURNAL: &str = "run.journal";
@@ -32,4 +33,38 @@ pub(super) struct Journal {
     /// When the stop of Consul's servers was last announced to the agents.
     pub stopped_ms: Option<u64>,
     pub progress: Progress,
+    /// Empty in the journal of an earlier version, which fenced no server.
+    #[serde(default)]
+    pub fences: Fences,
+    /// True if every server was fenced when the snapshot was verified, and no fence has been found
+    /// missing since. Consul then cannot have accepted a write that the snapshot lacks.
+    #[serde(default)]
+    pub is_snapshot_fenced: bool,
+    /// True once the fences were verified after the switch. A later run then leaves the old
+    /// machines alone, because they may be gone.
+    #[serde(default)]
+    pub are_fences_verified: bool,
+}
+
+impl Journal {
+    /// Returns the names of the servers that the move could not fence.
+    pub fn unfenced_servers(&self) -> impl Iterator<Item = &String> {
+        let names = self.servers.keys();
+        names.filter(|name| !self.fences.dirs.contains_key(*name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_journal_without_fences_is_read_as_unfenced() {
+        let text = r#"{"ModeIndex": 5, "Stage": "UnderWay", "Servers": {"a": "10.0.0.1:8300"},
+            "DataDir": "/opt/consul", "GossipAddresses": [], "QuorumMs": 0, "StoppedMs": null,
+            "Progress": {"Lead": null, "Saved": null}}"#;
+        let journal: Journal = serde_json::from_slice(text.as_bytes()).unwrap();
+        assert_eq!(journal.unfenced_servers().collect::<Vec<_>>(), ["a"]);
+        assert!(!journal.is_snapshot_fenced);
+    }
 }

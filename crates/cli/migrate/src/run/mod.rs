@@ -1,5 +1,5 @@
-//! `migrate run` moves a datacenter from Consul's servers to Tribune's. This file has the command
-//! and its `-undo`. `checks` decides whether the move can begin, and `driver` carries it out.
+//! `migrate run` moves a datacenter from Consul's servers to Tribune's. `preparation` checks the
+//! move and fences the old servers, `driver` carries it out, and `undo` gives it up.
 //!
 //! The journal is a file that lets an interrupted command continue. Its `stage` says how far the
 //! move has come, and its `progress` describes Consul's leader and snapshot. It is kept afterwards,
@@ -14,33 +14,41 @@ mod arrival;
 mod checks;
 mod decision;
 mod driver;
+mod fences;
 mod gossip;
 mod journal;
 mod leader;
+mod other_move;
 mod own_machine;
+mod preparation;
 mod reach;
+mod reserve;
 mod temporary_tokens;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod undo;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Instant;
 
-use tokio::time::sleep;
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::Client;
 
-use self::checks::{Checks, NO_JOURNAL, NOT_IN_POOL};
-use self::decision::{Halt, Progress, Stage};
-use self::driver::Driver;
-use self::journal::{JOURNAL, Journal, SNAPSHOT};
+use self::checks::NOT_IN_POOL;
+use self::decision::{Halt, Stage};
+use self::driver::{Driver, Unfinished};
+pub(crate) use self::fences::Fences;
+use self::fences::Machines;
+use self::journal::{JOURNAL, Journal};
+use self::preparation::Preparation;
+use self::undo::Undo;
 use crate::directory::{self, Directory};
-use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes, Servers};
+use crate::servers::{self, Liveness, Routes, Servers};
 use crate::target::{self, Tribune};
-use crate::{TIMEOUT_FLAG, consul, interruptible};
+use crate::{TIMEOUT_FLAG, interruptible, listed, shell};
 
 pub const COMMAND: Command = Command {
     name: "migrate run",
@@ -58,7 +66,11 @@ clusters, tests that the agents can reach the new servers, and rehearses the
 restore. The move is complete once each of Consul's client agents has made a
 successful request to the new servers.
 
-If the command is interrupted, run it again to continue, or add -undo.
+The command also fences Consul's servers: it puts a file into each one's data
+directory that keeps it from starting again. That needs a root shell there.
+
+If the command is interrupted, run it again to continue, or add -undo. With
+-start-command, a move that fails before the switch is undone automatically.
 
     $ {program} migrate run -tribune-addr=10.0.0.11:8500 \\
         -stop-command='ssh \"$ADDRESS\" systemctl disable --now consul'
@@ -71,9 +83,11 @@ If the command is interrupted, run it again to continue, or add -undo.
             "Start the move even if the checks list something to change first.",
         ),
         servers::ADDRESS_FLAG,
+        shell::FLAG,
         Flag::text(
             "start-command",
-            "With -undo: shell command that starts the Consul server $NAME at $ADDRESS.",
+            "Shell command that starts the Consul server $NAME at $ADDRESS, for -undo. With this \
+             flag, a move that fails before the switch is undone automatically.",
         ),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
@@ -82,7 +96,8 @@ If the command is interrupted, run it again to continue, or add -undo.
         Flag::bool(
             "trust-snapshot",
             "Resume an interrupted move with the snapshot of Consul's data that it had already \
-             saved. Use this only if no Consul server has run since the move was interrupted.",
+             saved, although not all of Consul's servers are fenced. Use this only if none has run \
+             since the move was interrupted.",
         ),
         Flag::bool(
             "undo",
@@ -93,8 +108,14 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// Tells a probe of servers that no server's machine is known to be powered off.
-const NONE_SWITCHED_OFF: &[String] = &[];
+/// The fences that the last migration to Tribune has placed on Consul's servers, if any.
+#[expect(dead_code, reason = "`migrate back` does not remove fences yet")]
+pub(crate) fn fences(directory: &Directory) -> Result<Option<Fences>, Failure> {
+    let journal = directory.load::<Journal>(JOURNAL)?;
+    Ok(journal
+        .map(|journal| journal.fences)
+        .filter(|fences| !fences.dirs.is_empty()))
+}
 
 /// The data directory that Consul's leader had before the last migration to Tribune.
 pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Failure> {
@@ -146,10 +167,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let tribune = Tribune::open(console, flags)?;
     let routes = Routes::new(console.client(flags)?, flags);
     let directory = Directory::open(flags)?;
-    let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
+    let journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
+    let consul_agent = routes.entry.clone();
+    let undo = Undo {
+        flags,
+        directory: &directory,
+        tribune: &Tribune::new(tribune.client.clone()),
+        consul_agent: &consul_agent,
+    };
     runtime()?.block_on(async {
         if flags.bool("undo") {
-            return undo(console, flags, &directory, journal, &tribune, &routes).await;
+            return undo.run(console, journal).await;
         }
         let report = tribune.report().await?;
         if !report.has_leader {
@@ -159,59 +187,143 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         if report.mode == Mode::Serving {
             require_finished_move(&report).await?;
-            await_agents(console, flags, &directory, &tribune, &routes.entry).await?;
+            let unfenced = verify_fences(flags, &directory, &report).await?;
+            await_agents(console, flags, &directory, &tribune, &consul_agent).await?;
             console.line("The move is complete: Tribune's servers serve the datacenter.");
+            warn_of_unfenced(console, &unfenced);
             return Ok(());
         }
         crate::back::refuse_if_under_way(&directory)?;
         target::check_ready(&report)?;
-        if has_stopped_servers(&journal, &report).await {
-            console.line("Continuing the move");
-        } else {
-            console.line("Checking both clusters");
-            let checks = Checks {
-                flags,
-                directory: &directory,
-                tribune: &tribune,
-                routes: &routes,
-            };
-            journal = checks.run(console).await?;
-            // An interrupted `migrate back` may have left its progress file and a prepared query
-            // behind. This new migration to Tribune makes both obsolete, so delete them.
-            crate::back::forget_if_joined(&directory, &routes.entry).await?;
-            directory.store(JOURNAL, &journal)?;
-        }
+        let preparation = Preparation {
+            flags,
+            directory: &directory,
+            tribune: &tribune,
+            routes: &routes,
+        };
+        let journal = preparation.run(console, journal, &report).await?;
+        // An interrupted `migrate back` may have left its progress file and a prepared query
+        // behind. This new migration to Tribune makes both obsolete, so delete them.
+        crate::back::forget_if_joined(&directory, &consul_agent)
+            .await
+            .map_err(|failure| with_ways_to_go_on(failure, &journal))?;
         // Retry failed requests to Tribune for as long as `-timeout` allows. That flag has a longer
         // default for steps that the operator performs by hand, but a request is not one of those.
         let is_manual = false;
         let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
-        let consul_agent = routes.entry.clone();
-        Driver::new(flags, &directory, journal, &tribune, routes)?
-            .run(console)
-            .await?;
+        let driver = Driver::new(flags, &directory, journal, &tribune, routes)?;
+        if let Err(unfinished) = driver.run(console).await {
+            return give_up(console, &undo, unfinished).await;
+        }
+        let unfenced = verify_fences(flags, &directory, &report).await?;
         await_agents(console, flags, &directory, &tribune, &consul_agent).await?;
+        if unfenced.is_empty() {
+            console.line("Consul's servers are fenced, so they cannot start again.");
+        }
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
+        warn_of_unfenced(console, &unfenced);
         Ok(())
     })
 }
 
-/// True if `journal` records an unfinished migration that has already stopped a Consul server. Only
-/// then does `migrate run` resume without repeating its preliminary checks.
-async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
-    let is_of_earlier_move = journal.mode_index != report.index;
-    if is_of_earlier_move {
-        return false;
-    }
-    match journal.stage {
-        Stage::Idle | Stage::Complete => false,
-        Stage::Switching => true,
-        Stage::UnderWay => {
-            let probed = servers::probe(&journal.servers, NONE_SWITCHED_OFF).await;
-            probed
-                .values()
-                .any(|liveness| *liveness != Liveness::Running)
+/// Ends a move that is not complete, always with an error. A move that has failed is undone if it
+/// has a `-start-command` and has never asked Tribune to serve.
+async fn give_up(
+    console: &mut Console,
+    undo: &Undo<'_>,
+    unfinished: Unfinished,
+) -> Result<(), Failure> {
+    let journal = undo.directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
+    let can_undo = journal.stage == Stage::UnderWay && undo.flags.given("start-command").is_some();
+    let cause = match unfinished {
+        Unfinished::Failed(failure) if can_undo => failure.text.unwrap_or_default(),
+        Unfinished::Failed(failure) | Unfinished::Interrupted(failure) => {
+            return Err(with_ways_to_go_on(failure, &journal));
         }
+    };
+    console.error_lines(&cause);
+    console.line("Undoing the move");
+    if let Err(failure) = interruptible(undo.run(console, journal)).await {
+        return Err(Failure::multiline(format!(
+            "{}.\nThe move has failed, and is not undone yet. Run this command again with -undo",
+            failure.text.unwrap_or_default()
+        )));
     }
+    Err(Failure::multiline(format!(
+        "The move has failed, and was undone: {cause}"
+    )))
+}
+
+fn with_ways_to_go_on(failure: Failure, journal: &Journal) -> Failure {
+    let fences = if journal.fences.dirs.is_empty() {
+        ""
+    } else {
+        ". Consul's servers are fenced, so none of them can start until -undo removes the fences"
+    };
+    Failure::multiline(format!(
+        "{}.\nThe move is not complete. Run this command again to continue it, or add -undo to \
+         return to Consul{fences}",
+        failure.text.unwrap_or_default()
+    ))
+}
+
+/// Verifies the fences once Tribune serves, and puts back any that is missing. Returns the names of
+/// the Consul servers that are not fenced, or nothing if another directory has made the move.
+///
+/// Doing this before the switch would only prolong the gap. Until then, the move watches the
+/// servers' ports, and so notices a server that comes back.
+async fn verify_fences(
+    flags: &Parsed,
+    directory: &Directory,
+    report: &ModeReport,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
+    if !matches!(journal.stage, Stage::Switching | Stage::Complete) {
+        return Ok(BTreeSet::new());
+    }
+    let mut unfenced: BTreeSet<_> = journal.unfenced_servers().cloned().collect();
+    let failed_earlier = servers::failed_in_pool(report).into_keys();
+    unfenced.extend(failed_earlier.filter(|name| !journal.servers.contains_key(name)));
+    if journal.are_fences_verified || journal.fences.dirs.is_empty() {
+        return Ok(unfenced);
+    }
+
+    let machines = Machines::new(flags, &journal.servers);
+    let errors = interruptible(machines.place(&journal.fences)).await?;
+    // A fence does not stop a server that has started while it was missing.
+    let probed = servers::probe_settled(&journal.servers, flags.list("stopped"), &[]).await;
+    let running: Vec<_> = probed
+        .into_iter()
+        .filter(|(_, liveness)| *liveness == Liveness::Running)
+        .map(|(name, _)| name)
+        .collect();
+    if !running.is_empty() {
+        return Err(Failure::text(Halt::BothRun(running).to_string()));
+    }
+    if errors.is_empty() {
+        journal.are_fences_verified = true;
+        directory.store(JOURNAL, &journal)?;
+    } else if !flags.bool("force") {
+        return Err(Failure::text(format!(
+            "Tribune serves, but the fences of Consul's servers cannot be verified ({}). Check \
+             -shell-command, and run this command again. If a machine is off, use -stopped",
+            fences::describe(&errors)
+        )));
+    }
+    unfenced.extend(errors.into_keys());
+    Ok(unfenced)
+}
+
+fn warn_of_unfenced(console: &mut Console, unfenced: &BTreeSet<String>) {
+    if unfenced.is_empty() {
+        return;
+    }
+    console.error(&format!(
+        "These Consul servers are not fenced: {}. Make sure that nothing starts them, not even a \
+         reboot. If they start, requests fail, the agents can return to Consul's old data, and \
+         acknowledged writes can be lost.",
+        listed(unfenced)
+    ));
 }
 
 /// Waits until Tribune's servers announce themselves as servers, and Consul's agents use them.
@@ -241,7 +353,7 @@ async fn await_agents(
 /// Called when Tribune already accepts writes. Checks that a migration has really finished: none of
 /// Consul's servers is running, and Tribune has restored a snapshot.
 async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
-    let probed = servers::probe(&servers::alive_in_pool(report), NONE_SWITCHED_OFF).await;
+    let probed = servers::probe_settled(&servers::alive_in_pool(report), &[], &[]).await;
     let alive: Vec<_> = probed
         .into_iter()
         .filter(|(_, liveness)| *liveness != Liveness::Stopped)
@@ -256,106 +368,4 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
         return Err(Failure::text(NOT_IN_POOL));
     }
     Ok(())
-}
-
-/// `migrate run -undo`: starts Consul's servers again, unless Tribune may have accepted writes.
-async fn undo(
-    console: &mut Console,
-    flags: &Parsed,
-    directory: &Directory,
-    mut journal: Journal,
-    tribune: &Tribune,
-    routes: &Routes,
-) -> Result<(), Failure> {
-    refuse_if_tribune_may_have_served(console, &journal, tribune).await?;
-    if journal.stage == Stage::Idle {
-        require_working_consul(&routes.entry).await?;
-        console.line("There is nothing to undo: no move is under way in this directory.");
-        return Ok(());
-    }
-
-    journal.progress = Progress::default();
-    directory.store(JOURNAL, &journal)?;
-    directory.remove(SNAPSHOT)?;
-    console.line("Starting Consul's servers");
-    let mut starts = Requests::new(flags.given("start-command"), "start");
-    start_consul_servers(console, flags, &mut starts, &journal.servers, &routes.entry).await?;
-    journal.stage = Stage::Idle;
-    directory.store(JOURNAL, &journal)?;
-    console.line("Consul's servers serve the datacenter again. Tribune stays in standby.");
-    Ok(())
-}
-
-/// Fails if Tribune may have accepted writes, which a return to Consul's old data would lose.
-async fn refuse_if_tribune_may_have_served(
-    console: &mut Console,
-    journal: &Journal,
-    tribune: &Tribune,
-) -> Result<(), Failure> {
-    // If Tribune does not answer, print the error but do not fail yet. The migration's saved
-    // progress may show that we never asked Tribune to accept writes, and then it is still safe to
-    // return to Consul.
-    let report = tribune.report().await;
-    if let Err(failure) = &report
-        && let Some(message) = &failure.text
-    {
-        console.error(message);
-    }
-    decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
-        .map_err(|halt| Failure::text(halt.to_string()))?;
-    // An undo could lose data if Tribune has begun to accept writes. A Tribune server that has only
-    // just found its leader may wrongly report that it still refuses them. So also try a consistent
-    // read, which Tribune answers only once it accepts writes.
-    if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
-        return Err(Failure::text(Halt::HasServed.to_string()));
-    }
-    Ok(())
-}
-
-/// Fails unless Consul has a leader. `-undo` calls this if it finds no saved progress of a
-/// migration in `-dir`. A missing leader then suggests that a migration did stop Consul's servers,
-/// and that the operator has named the wrong directory.
-async fn require_working_consul(consul_agent: &Client) -> Result<(), Failure> {
-    consul::confirm_leader(consul_agent).await.map_err(|error| {
-        Failure::text(format!(
-            "Consul does not confirm a leader: {error}. {NO_JOURNAL}"
-        ))
-    })
-}
-
-/// Starts each of the Consul servers in `servers`, either by running the operator's
-/// `-start-command` or by asking the operator to start it. Servers that are named with `-stopped`
-/// are skipped.
-///
-/// Then waits until the servers run, and until `consul_agent` confirms that Consul has a leader.
-async fn start_consul_servers(
-    console: &mut Console,
-    flags: &Parsed,
-    starts: &mut Requests,
-    servers: &Servers,
-    consul_agent: &Client,
-) -> Result<(), Failure> {
-    let began = Instant::now();
-    let time_max = crate::timeout(flags, starts.is_manual())?;
-    let switched_off = flags.list("stopped");
-    // A server needs no start if it already runs, or if the operator has declared with `-stopped`
-    // that its machine is switched off.
-    let needs_no_start =
-        |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
-    loop {
-        let not_running = starts
-            .ask_for_rest(console, servers, NONE_SWITCHED_OFF, needs_no_start)
-            .await?;
-        let reason = match not_running {
-            Some(names) => format!("these servers do not run: {names}"),
-            None => match consul::confirm_leader(consul_agent).await {
-                Ok(()) => return Ok(()),
-                Err(error) => format!("Consul has no leader yet: {error}"),
-            },
-        };
-        if began.elapsed() > time_max {
-            return Err(Failure::text(format!("The undo is not complete: {reason}")));
-        }
-        sleep(10 * POLL_INTERVAL).await;
-    }
 }
