@@ -127,6 +127,26 @@ def test_a_closed_gossip_port_is_never_a_success(sandbox: Sandbox) -> None:
         assert listed == {server.name for server in migration.consul_servers}
 
 
+def test_an_undo_covers_a_join_that_gossip_has_not_spread(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        migration.move()
+        migration.start_empty_consul_servers()
+        back, (client,) = PAGE.block("back").rstrip(), fleet.clients
+        with migration.firewall("ipproto", "tcp", "dport", "8301"):
+            migration.kill_at(back, "Joining")
+        with ExitStack() as rules:
+            for server in migration.tribune_servers:
+                rules.enter_context(migration.firewall("to", server.host, "ipproto", "udp"))
+            migration.consul_servers[0].api.put(f"/v1/agent/join/{client.host}:8301")
+            for server in migration.consul_servers:
+                server.kill()
+            migration.finish(f"{back} -undo -force")
+            assert "port 8312" in migration.finish(PAGE.block("prepare"))
+        eventually(lambda: client.api.put("/v1/kv/new", b""), "a write")
+
+
 def replace_last_server(migration: Migration) -> None:
     """Leaves it in the pool as failed."""
     first, second, lost = migration.tribune_servers

@@ -181,6 +181,21 @@ fn agents_to_join(members: &[Member]) -> Vec<SocketAddr> {
         .collect()
 }
 
+/// Has Tribune exchange member lists with the agents that Consul's servers were told to join.
+/// Errors are ignored, because an undo must not depend on a client agent.
+///
+/// An undo makes Tribune announce that Consul's servers have stopped, which works only for members
+/// that Tribune knows. If gossip brought news of them later, Tribune would take them to be alive
+/// and refuse writes, and the next `back -prepare` would choose their gossip port again.
+pub(super) async fn learn_of_recent_joins(tribune: &Tribune) {
+    let members = consul::members(&tribune.client).await.unwrap_or_default();
+    let joins = agents_to_join(&members).into_iter().map(async |address| {
+        let join = tribune.client.put(&format!("/v1/agent/join/{address}"), "");
+        join.timeout(JOIN_TIME_MAX).await.ok()
+    });
+    join_some(joins).await;
+}
+
 /// Verifies that Consul's servers are ready to take over, and records them in the journal. Returns
 /// the oldest Consul version among them.
 async fn check_consul_servers(

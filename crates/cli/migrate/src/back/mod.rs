@@ -587,6 +587,9 @@ async fn undo(
 
     let mut stops = stop_consul_servers(console, flags, tribune, &journal, &unseen_servers).await?;
 
+    if report.mode == Mode::Withdrawn {
+        driver::learn_of_recent_joins(tribune).await;
+    }
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
     tribune
         .set(Mode::Serving, stopped.cloned().collect())
