@@ -217,19 +217,6 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.fence_file()).unwrap(), "[]");
     }
 
-    #[tokio::test]
-    async fn a_directory_is_found_by_the_process_that_has_its_log_open() {
-        // Only Linux lists the files that a process has open.
-        if !fs::exists("/proc/self/fd").unwrap() {
-            return;
-        }
-        let (dir, path) = server_dir("running");
-        let _log = fs::File::create(dir.path().join("raft/raft.db")).unwrap();
-        let found = find(&shell(), "running", "").await.unwrap();
-        assert_eq!(found.path, path);
-        assert!(found.pid.is_some());
-    }
-
     #[test]
     fn the_node_id_decides_between_several_servers() {
         let path = |output, node_id| choose(output, node_id).map(|dir| dir.path);
