@@ -15,6 +15,7 @@ pub(crate) mod rehearsal;
 pub(crate) mod survey;
 mod unsupported;
 pub(crate) mod usage;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
