@@ -4,6 +4,7 @@ import re
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -19,8 +20,9 @@ MODE = "/v1/operator/mode"
 SWITCH_SECONDS_MAX = 2
 # An agent that finds no server at its start tries again only after 15 seconds or more.
 REGISTER_SECONDS_MAX = 10
-# The first byte of a connection for streaming.
-GRPC = b"\x08"
+UNANSWERED = "/v1/operator/consul-agents/unanswered"
+# The first byte of a connection for gRPC, the preface of HTTP/2, and an empty SETTINGS frame.
+GRPC = b"\x08PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 
 
 @dataclass
@@ -91,6 +93,16 @@ def test_data_from_before_the_move_is_not_shown(sandbox: Sandbox) -> None:
         assert len(old.api.get("/v1/agent/members?wan=1")) == 1
 
 
+def grpc_call(path: bytes) -> bytes:
+    """Encodes the HEADERS frame of a POST request without a body, on the first stream."""
+    # In HPACK's static table, 3 is the method POST, 6 is the scheme http, and 4 names the path.
+    headers = bytes([0x83, 0x86, 0x04, len(path)]) + path
+    frame_type = 1
+    end_of_stream_and_headers = 5
+    head = len(headers).to_bytes(3, "big") + bytes([frame_type, end_of_stream_and_headers])
+    return head + (1).to_bytes(4, "big") + headers
+
+
 def test_the_first_agent_registers_at_once_and_is_named_if_it_streams(sandbox: Sandbox) -> None:
     with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=0, is_secure=False) as fleet:
         (server,) = fleet.servers
@@ -98,18 +110,25 @@ def test_the_first_agent_registers_at_once_and_is_named_if_it_streams(sandbox: S
         fleet.start_clients(1)
         assert time.monotonic() - began < REGISTER_SECONDS_MAX
 
-        fleet.start_clients(1)
-        for client in fleet.clients:
-            with socket.create_connection((server.host, 8300), None, (client.host, 0)) as port:
-                port.sendall(GRPC)
-                assert port.recv(1) == b""
+        fleet.start_clients(2)
+        idle, *streaming = fleet.clients
+        subscription = grpc_call(b"/example.StateChangeSubscription/Subscribe")
 
         def status() -> str:
             return " ".join(server.run("status", check=False).stdout.split())
 
-        eventually(lambda: "use_streaming_backend" in status(), "the problem")
-        names = [client.name for client in fleet.clients]
-        eventually(lambda: all(name in status() for name in names), "both names")
+        with ExitStack() as connections:
+            for client in fleet.clients:
+                port = socket.create_connection((server.host, 8300), None, (client.host, 0))
+                connections.enter_context(port)
+                port.sendall(GRPC if client is idle else GRPC + subscription)
+
+            eventually(lambda: "use_streaming_backend" in status(), "the problem")
+            names = {client.name for client in streaming}
+            eventually(lambda: all(name in status() for name in names), "both names")
+            assert idle.name not in status()
+        (method,) = server.api.get(UNANSWERED)
+        assert {agent["Node"] for agent in method["Agents"]} == names
 
 
 def test_a_client_agent_of_tribune_is_told_to_wait_for_the_servers(sandbox: Sandbox) -> None:

@@ -21,9 +21,15 @@ pub struct Warnings(HashMap<Warning, ReportedAddresses>);
 
 impl Warnings {
     /// Returns true if this warning should be logged for `address` now. After that, it returns
-    /// false for the same warning and address for a while.
-    pub fn claim_report(&mut self, warning: Warning, address: IpAddr) -> bool {
-        self.0.entry(warning).or_default().claim_report(address, "")
+    /// false for the same warning, address and method for a while.
+    pub fn claim_report(
+        &mut self,
+        warning: Warning,
+        address: IpAddr,
+        method: Option<&str>,
+    ) -> bool {
+        let reported = self.0.entry(warning).or_default();
+        reported.claim_report(address, method.unwrap_or_default())
     }
 }
 
@@ -34,9 +40,10 @@ mod tests {
     #[test]
     fn many_warnings_of_one_kind_hide_no_other() {
         let mut warnings = Warnings::default();
-        let address = |last| [10, 0, 0, last].into();
-        assert!((0..=255).all(|last| warnings.claim_report(Warning::UnknownMethod, address(last))));
-        assert!(!warnings.claim_report(Warning::UnknownMethod, address(0)));
-        assert!(warnings.claim_report(Warning::Streaming, address(0)));
+        let mut claim =
+            |warning, last| warnings.claim_report(warning, [10, 0, 0, last].into(), None);
+        assert!((0..=255).all(|last| claim(Warning::UnknownMethod, last)));
+        assert!(!claim(Warning::UnknownMethod, 0));
+        assert!(claim(Warning::Streaming, 0));
     }
 }

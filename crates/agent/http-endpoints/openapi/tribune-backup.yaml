@@ -391,8 +391,63 @@ paths:
           $ref: '#/components/responses/ServerError'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/operator/consul-agents/unanswered:
+    get:
+      tags: [Backups and migration]
+      operationId: listUnansweredConsulMethods
+      summary: List the calls of Consul agents that Tribune lacks
+      description: |
+        Lists the methods that Consul's agents have called on this server in the last hour, and
+        that Tribune does not serve. The list holds the 64 methods that were called last, each with
+        up to 32 agents. Each server knows only the calls that it has received, so ask every server.
+      parameters:
+        - $ref: '#/components/parameters/pretty'
+      responses:
+        '200':
+          description: The methods, sorted by name.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/UnansweredConsulMethod'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '500':
+          $ref: '#/components/responses/ServerError'
+        '503':
+          $ref: '#/components/responses/Unavailable'
 components:
   schemas:
+    UnansweredConsulMethod:
+      type: object
+      description: A method that Tribune lacks, and the Consul agents that have called it.
+      required: [Method, Protocol, Agents]
+      properties:
+        Method:
+          type: string
+          description: The name of the method, cut off after 128 bytes.
+        Protocol:
+          type: string
+          enum: [rpc, grpc]
+          description: The protocol of the call on the server port.
+        Agents:
+          type: array
+          description: The callers, sorted by address.
+          items:
+            type: object
+            required: [Address, Node]
+            properties:
+              Address:
+                type: string
+                description: The IP address from which the call came.
+              Node:
+                type: string
+                description: The name of the Consul agent at that address. Empty if none is known.
     ScheduledBackupStatus:
       type: object
       description: The status of scheduled backups.

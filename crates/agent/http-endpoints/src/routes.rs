@@ -257,6 +257,9 @@ routes! {
     "/v1/operator/consul-agents" Quick [
         GET: Needs(Operator, Read) => operator::mode::served_agents
     ],
+    "/v1/operator/consul-agents/unanswered" Quick [
+        GET: Needs(Operator, Read) => operator::mode::unanswered_methods
+    ],
     "/v1/operator/features" Quick [GET: Needs(Operator, Read) => operator::feature::list],
     "/v1/operator/feature/" Quick [
         GET: Needs(Operator, Read) => operator::feature::read,

@@ -21,6 +21,7 @@ mod removed_datacenters;
 pub mod self_registration;
 pub mod served_agents;
 mod stepping_back;
+pub mod unanswered_calls;
 mod wan_clusters;
 pub mod wan_pool;
 

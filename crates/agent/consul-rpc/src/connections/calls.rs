@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use tribune_api::operator::consul_agents::CallProtocol;
 use tribune_consul_wire::memory::count_reply;
 use tribune_consul_wire::messages::{MessageReader, invalid};
 use tribune_consul_wire::warnings::Warning;
@@ -32,7 +33,7 @@ use tribune_pki::Purpose;
 use super::Port;
 use super::outcomes::failure_of_call;
 use crate::Peer;
-use crate::dispatch::Request;
+use crate::dispatch::{Request, method_names};
 
 /// The header of a call is small: it contains only the method's name and a sequence number.
 const HEADER_BYTES_MAX: usize = 256;
@@ -85,7 +86,7 @@ impl Connection {
     }
 
     /// Counts a call for `tribune status`.
-    fn count(&self, method: &str, error: Option<&RpcError>) {
+    pub fn count(&self, method: &str, error: Option<&RpcError>) {
         // Anybody may ask for a certificate. The list of refused agents reports those failures.
         if self.peer.purpose == Purpose::Certificate {
             return;
@@ -236,9 +237,10 @@ fn arguments_bytes_max(peer: &Peer) -> usize {
     }
 }
 
-/// Logs a finished call. If its method was unknown, or its arguments were malformed or too large,
-/// this also logs a warning and counts an unreadable request in the metrics. A refusal to sign a
-/// certificate is logged too, and recorded in the list of refused agents.
+/// Logs a finished call. If its method was refused, or its arguments were malformed or too large,
+/// this also logs a warning and counts an unreadable request in the metrics. A method that Tribune
+/// lacks is also listed for operators. A refusal to sign a certificate is logged too, and recorded
+/// in the list of refused agents.
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
@@ -246,10 +248,14 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, start
     tracing::debug!(method, %from, error = text, latency = ?started.elapsed(), "call finished");
 
     let (warning, problem) = match error {
-        Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
-            Warning::UnknownMethod,
-            "which Tribune does not serve, so the feature that needs it fails on that agent",
-        ),
+        Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => {
+            // An agent without a certificate gets this error for methods that exist, too.
+            if !method_names().any(|known| known == method) {
+                port.report_unanswered(CallProtocol::Rpc, method, from.ip());
+                return;
+            }
+            (Warning::Arguments, "before it had a certificate")
+        }
         Some(RpcError::Codec(_)) => (
             Warning::Arguments,
             "with arguments that this server cannot read",

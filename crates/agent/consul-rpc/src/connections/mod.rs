@@ -1,16 +1,17 @@
 //! Serves the connections from Consul's agents that the server port has admitted. Each
-//! connection gets a task, which serves one protocol: RPC calls, a snapshot transfer, or the
+//! connection gets a task, which serves one protocol: RPC calls, gRPC, a snapshot transfer, or the
 //! request for a first certificate (`auto_encrypt`).
 //!
 //! Invariants: connections run on the threads for requests, never on the consensus thread. A
 //! connection is closed when a configuration reload forbids it, and its calls end with it.
 
 mod calls;
+mod grpc;
 mod multiplex;
+mod open;
 mod outcomes;
 mod snapshot;
 
-use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tribune_api::operator::consul_agents::CallProtocol;
 use tribune_base::task::{Task, boxed};
 use tribune_consul_wire::streams::StreamLimits;
 use tribune_consul_wire::warnings::{Warning, Warnings};
@@ -30,12 +32,10 @@ use tribune_reporting::{Cause, Failure};
 use tribune_rpc::{ConsulConnection, ConsulProtocol, consul_node_at};
 use tribune_server::Server;
 
+use self::open::OpenConnections;
 use self::outcomes::AgentOutcomes;
 use crate::Peer;
 
-/// The maximum number of connections from Consul's agents to one server. Further agents must use
-/// another server.
-const CONSUL_CONNECTIONS_MAX: usize = 8192;
 /// With `auto_encrypt`, a Consul agent connects without a certificate in order to request its first
 /// one. The server closes such a connection after this time, so that an unauthenticated peer cannot
 /// keep it open.
@@ -43,9 +43,8 @@ const AUTO_ENCRYPT_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a stopping server waits for the running calls to finish.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-const CANNOT_STREAM: &str = "a Consul agent wants to stream the health of services, which Tribune \
-    does not serve, so its blocking health queries fail: set use_streaming_backend = false on that \
-    agent, and restart it";
+const LACKS_METHOD: &str = "a Consul agent called a method that Tribune does not serve, so the \
+    feature that needs it fails on that agent";
 
 /// The state that all connections from Consul's agents share.
 struct Port {
@@ -85,15 +84,15 @@ impl Port {
         let registry = self.handle.api().monitoring.telemetry.registry().clone();
         let gauge = registry.gauge("rpc.consul_connections", Vec::new());
         let mut tasks = JoinSet::new();
-        let mut open_by_address = HashMap::<IpAddr, u32>::new();
+        let mut open = OpenConnections::default();
         loop {
             gauge.set(count_as_f64(tasks.len()));
             let connection = tokio::select! {
                 biased;
                 () = self.ending.cancelled() => break,
-                // A connection has ended. Its task returns the agent's address.
-                Some(Ok(address)) = tasks.join_next() => {
-                    count_closed_connection(&mut open_by_address, address);
+                // A connection has ended. Its task returns its protocol and the agent's address.
+                Some(Ok((protocol, address))) = tasks.join_next() => {
+                    open.of(protocol).remove(address);
                     continue;
                 }
                 Some(connection) = connections.recv() => connection,
@@ -102,8 +101,9 @@ impl Port {
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
-            let open_from_address = open_by_address.get(&address).copied().unwrap_or_default();
-            if let Some(reason) = self.refusal_reason(tasks.len(), open_from_address) {
+            let protocol = connection.protocol;
+            let address_max = self.handle.api().config.limits.agents_per_address_max;
+            if let Err(reason) = open.of(protocol).add(address, address_max) {
                 self.warn(
                     Warning::Connections,
                     address,
@@ -114,35 +114,18 @@ impl Port {
                 continue;
             }
 
-            open_by_address.insert(address, open_from_address + 1);
             let port = self.clone();
             tasks.spawn(boxed(async move {
                 if let Err(error) = port.serve(connection).await {
                     tracing::debug!(%address, %error, "lost the connection to a Consul agent");
                 }
-                address
+                (protocol, address)
             }));
         }
 
         drop(connections);
         let drain = async { while tasks.join_next().await.is_some() {} };
         let _ = timeout(DRAIN_TIME_MAX, drain).await;
-    }
-
-    /// Returns the reason to refuse a new connection, if it would exceed a limit.
-    fn refusal_reason(&self, open: usize, open_from_address: u32) -> Option<String> {
-        let address_max = self.handle.api().config.limits.agents_per_address_max;
-        if open >= CONSUL_CONNECTIONS_MAX {
-            Some(format!(
-                "this server has {open} such connections; add servers"
-            ))
-        } else if address_max > 0 && open_from_address >= address_max {
-            Some(format!(
-                "its address has {address_max} connections; raise limits.rpc_max_conns_per_client"
-            ))
-        } else {
-            None
-        }
     }
 
     /// Serves one connection until it ends, or until a configuration reload forbids it.
@@ -179,15 +162,8 @@ impl Port {
                 )
                 .await?
             }),
-            ConsulProtocol::Streaming => {
-                self.handle
-                    .api()
-                    .membership
-                    .lan
-                    .refused
-                    .note_streaming(address.ip());
-                self.warn(Warning::Streaming, address.ip(), CANNOT_STREAM);
-                return Ok(());
+            ConsulProtocol::Grpc { preface_start } => {
+                boxed(grpc::serve(self, peer, stream, preface_start))
             }
         };
         tokio::select! {
@@ -202,24 +178,30 @@ impl Port {
         self.outcomes.count_failure(address, failure, node);
     }
 
+    /// Logs and lists a call of a method that Tribune lacks.
+    fn report_unanswered(&self, protocol: CallProtocol, method: &str, address: IpAddr) {
+        self.server.count_unreadable_request();
+        let pool = &self.handle.api().membership.lan;
+        pool.unanswered.note(protocol, method, address);
+        self.warn_about(Warning::UnknownMethod, address, Some(method), LACKS_METHOD);
+    }
+
     /// Logs a warning about an agent, unless this kind of warning was recently logged for it.
     fn warn(&self, warning: Warning, address: IpAddr, text: &str) {
+        let method = None;
+        self.warn_about(warning, address, method, text);
+    }
+
+    /// Logs a warning about an agent, unless it was recently logged for that agent and `method`.
+    fn warn_about(&self, warning: Warning, address: IpAddr, method: Option<&str>, text: &str) {
         let is_due = self
             .warnings
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .claim_report(warning, address);
+            .claim_report(warning, address, method);
         if is_due {
             let node = consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
-            tracing::warn!(node, %address, "{text}");
+            tracing::warn!(node, %address, method, "{text}");
         }
-    }
-}
-
-/// Subtracts one from the open connections of `address`, and forgets an address that has none left.
-fn count_closed_connection(open_by_address: &mut HashMap<IpAddr, u32>, address: IpAddr) {
-    let open = open_by_address.remove(&address).unwrap_or_default();
-    if open > 1 {
-        open_by_address.insert(address, open - 1);
     }
 }

@@ -1,6 +1,6 @@
 //! `/v1/operator/mode`: whether the cluster serves or is in standby (rejects writes).
-//! `/v1/operator/consul-agents`: which of Consul's agents use this server. Consul has neither
-//! route.
+//! `/v1/operator/consul-agents`: which of Consul's agents use this server, and which of their calls
+//! it cannot answer. Consul has none of these routes.
 
 use std::sync::Arc;
 
@@ -51,6 +51,15 @@ pub async fn served_agents(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
         &api.membership.lan.served.addresses(),
         api.layout(&call.params),
     ))
+}
+
+/// Lists the methods that Consul's agents have recently called on this server, and that Tribune
+/// lacks.
+pub async fn unanswered_methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let pool = &api.membership.lan;
+    let methods = pool.unanswered.list(&pool.watch().borrow());
+    Ok(Reply::json(&methods, api.layout(&call.params)))
 }
 
 fn report(outcome: CallOutcome) -> Result<ModeReport, HttpError> {

@@ -41,6 +41,7 @@ use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::own_tags::OwnTags;
 use crate::remembered_agents::{self, use_disk};
 use crate::served_agents::ServedAgents;
+use crate::unanswered_calls::UnansweredCalls;
 use crate::{consul_agents, own_cluster, refused_agents, self_registration};
 
 /// The protocol versions that an agent without gossip reports for itself. A normal member reports
@@ -91,6 +92,8 @@ pub struct LanPool {
     pub refused: refused_agents::RefusedAgents,
     /// The addresses of the Consul agents that have successfully called this server.
     pub served: ServedAgents,
+    /// The methods that Consul's agents have called on this server, and that Tribune lacks.
+    pub unanswered: UnansweredCalls,
 }
 
 impl LanPool {
@@ -153,6 +156,7 @@ impl LanPool {
             gossip,
             refused: refused_agents::RefusedAgents::new(members.clone()),
             served: ServedAgents::default(),
+            unanswered: UnansweredCalls::default(),
             members,
             name: config.node.name.clone(),
             tags: OwnTags::new(own_tags).into(),

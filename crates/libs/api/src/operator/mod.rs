@@ -2,6 +2,7 @@
 //! Invariant: fields stand in the order Consul prints them.
 
 pub mod backup;
+pub mod consul_agents;
 pub mod copies;
 pub mod datacenter;
 pub mod feature;

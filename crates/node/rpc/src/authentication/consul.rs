@@ -27,7 +27,7 @@ const SNAPSHOT: u8 = 5;
 /// The first byte of a connection on which TLS follows, and then a request for a certificate.
 pub(super) const AUTO_ENCRYPT: u8 = 7;
 /// The first byte of a connection for gRPC.
-const STREAMING: u8 = 8;
+const GRPC: u8 = 8;
 /// The most connections of Consul agents that may be queued until this server handles them.
 pub(super) const WAITING_MAX: usize = 1024;
 
@@ -54,8 +54,9 @@ pub enum ConsulProtocol {
     /// A Consul agent that uses `auto_encrypt` requests a TLS certificate for itself. The
     /// connection carries only that one RPC call.
     AutoEncrypt,
-    /// gRPC, which Consul 1.10 and later use to stream the health of services.
-    Streaming,
+    /// gRPC, for which agents of Consul 1.10 and later keep a connection open. `preface_start` is
+    /// the part of the HTTP/2 preface that was consumed to identify the protocol.
+    Grpc { preface_start: &'static [u8] },
 }
 
 impl ConsulProtocol {
@@ -66,14 +67,14 @@ impl ConsulProtocol {
             CALLS => Some(ConsulProtocol::Calls),
             SNAPSHOT => Some(ConsulProtocol::Snapshot),
             AUTO_ENCRYPT => Some(ConsulProtocol::AutoEncrypt),
-            STREAMING => Some(ConsulProtocol::Streaming),
+            GRPC => Some(ConsulProtocol::Grpc { preface_start: b"" }),
             // A Consul agent may start gRPC right after the TLS handshake, without a protocol byte.
-            // The stream then begins with the HTTP/2 preface, `PRI`. It does no harm to consume
-            // these bytes, because Tribune does not serve this protocol. It only records the
-            // attempt and closes the connection.
+            // The stream then begins with the HTTP/2 preface, `PRI`.
             b'P' if has_tls => {
                 let second_byte = stream.read_u8().await?;
-                (second_byte == b'R').then_some(ConsulProtocol::Streaming)
+                (second_byte == b'R').then_some(ConsulProtocol::Grpc {
+                    preface_start: b"PR",
+                })
             }
             _ => None,
         })

@@ -9,6 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::{Value, json};
+use tribune_api::operator::consul_agents::UNANSWERED_PATH;
 use tribune_testkit::consul_agent::{ConsulAgent, pack, pack_call, unpack, unpack_reply};
 use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, wait_until_equal};
 
@@ -16,14 +17,14 @@ use crate::support::calls::{CLOSED, eventually};
 use crate::support::tls::{STRICT, make_ca, show, trust};
 use crate::{program_path, temp_dir};
 
-const SERVES: &str = "serve_consul_agents = true\n";
+pub const SERVES: &str = "serve_consul_agents = true\n";
 const RAFT: u8 = 1;
-const TLS: u8 = 3;
+pub const TLS: u8 = 3;
 const SNAPSHOT: u8 = 5;
 const AUTO_ENCRYPT: u8 = 7;
-const GRPC: u8 = 8;
+pub const GRPC: u8 = 8;
 
-fn dial(server: &AgentCommand, first: &[u8]) -> TcpStream {
+pub fn dial(server: &AgentCommand, first: &[u8]) -> TcpStream {
     let mut socket = TcpStream::connect(server.rpc()).expect("the port is open");
     socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     socket.set_nodelay(true).expect("no delay");
@@ -33,6 +34,13 @@ fn dial(server: &AgentCommand, first: &[u8]) -> TcpStream {
 
 /// Begins TLS, and shows the certificate with this name.
 fn secure(socket: TcpStream, ca: &Path, name: Option<&str>) -> impl Read + Write + use<> {
+    let server_name = "server.dc1.consul".try_into().expect("a name");
+    let session = ClientConnection::new(tls_config(ca, name), server_name).expect("TLS");
+    StreamOwned::new(session, socket)
+}
+
+/// Trusts the CA in the directory `ca`, and shows the certificate with this name.
+pub fn tls_config(ca: &Path, name: Option<&str>) -> Arc<ClientConfig> {
     let certificate = |file: &str| CertificateDer::from_pem_file(ca.join(file)).expect("a file");
     let mut roots = RootCertStore::empty();
     roots.add(certificate("consul-agent-ca.pem")).expect("a CA");
@@ -52,14 +60,10 @@ fn secure(socket: TcpStream, ca: &Path, name: Option<&str>) -> impl Read + Write
                 .expect("a pair")
         }
     };
-    let name = "server.dc1.consul".try_into().expect("a name");
-    StreamOwned::new(
-        ClientConnection::new(Arc::new(config), name).expect("TLS"),
-        socket,
-    )
+    Arc::new(config)
 }
 
-fn is_served(socket: impl Read + Write) -> bool {
+pub fn is_served(socket: impl Read + Write) -> bool {
     ConsulAgent::new(socket)
         .and_then(|mut agent| agent.call("Status.Ping", &json!({})))
         .is_ok()
@@ -139,18 +143,11 @@ fn certificates_and_tokens_count_as_for_our_own_agents() {
         .unwrap()
         .unwrap_err();
     assert_eq!(refusal, "rpc: can't find service KVS.Apply");
-    for (byte, line) in [
-        (RAFT, "its own Raft cluster"),
-        (GRPC, "use_streaming_backend = false"),
-    ] {
-        let mut socket = with(Some("server-consul-0"));
-        socket
-            .write_all(&[byte])
-            .and_then(|()| socket.flush())
-            .unwrap();
-        assert_eq!(rest(socket), b"");
-        server.process.wait_for_log(line).unwrap();
-    }
+    assert_eq!(server.get(UNANSWERED_PATH).unwrap().trim(), "[]");
+    let mut raft = with(Some("server-consul-0"));
+    raft.write_all(&[RAFT]).and_then(|()| raft.flush()).unwrap();
+    assert_eq!(rest(raft), b"");
+    server.process.wait_for_log("its own Raft cluster").unwrap();
 
     for file in [
         "consul-agent-ca",

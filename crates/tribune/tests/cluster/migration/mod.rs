@@ -1,4 +1,5 @@
 //! Servers next to Consul's agents. The suite `tests/programs/migration` runs the real ones.
 
 mod consul_agents;
+mod consul_grpc;
 mod standby;
