@@ -15,7 +15,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::old_config::OldConfig;
 use super::survey::Survey;
 use super::usage::Usage;
-use super::versions::{of_streaming, of_versions};
+use super::versions::{of_missing_features, of_streaming, of_versions};
 use crate::consul::AgentInfo;
 use crate::{listed, seconds};
 
@@ -68,6 +68,7 @@ impl Finding {
 pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     let mut found = of_versions(survey);
     found.extend(of_streaming(survey));
+    found.extend(of_missing_features(survey));
     found.extend(of_tribune_clusters(survey));
     found.extend(of_federation(survey));
     found.extend(of_voters(survey));
