@@ -18,6 +18,7 @@ mod gateway;
 mod intention;
 mod kv;
 mod malformed;
+mod newer_agents;
 mod properties;
 mod recordings;
 mod restores;
