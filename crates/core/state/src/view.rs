@@ -332,6 +332,11 @@ impl View {
         }
     }
 
+    /// The index of the last full restore, or 0. Every row with a lower index came from the backup.
+    pub fn restored_index(&self) -> Index {
+        self.tables.backup.history.restored
+    }
+
     /// Returns the status of scheduled backups, or `None` if backups are not scheduled.
     pub fn backup_schedule(&self) -> Option<Arc<backup::Schedule>> {
         self.tables.backup.history.schedule.clone()

@@ -6,8 +6,8 @@
 //! `tick` corrects a batch of them, and nodes that store an old name of the datacenter. `PoolNodes`
 //! also tells other modules about the pool, such as whether it calls for standby.
 //!
-//! Invariants: apart from a new datacenter name, a node that has no `serfHealth` check and is not
-//! in the pool never changes. The leader does not remove its own node.
+//! Invariants: the leader does not remove its own node. A node that has no `serfHealth` check and
+//! is not in the pool changes only if the datacenter is renamed, or a restore lists it as a server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use std::time::Duration;
 use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
-    CatalogCommand, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH, serf_health,
+    CatalogCommand, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH, SERVER_SERVICE,
+    serf_health,
 };
 use tribune_state::cluster_settings::ServerRow;
 use tribune_state::{Command, Event, NodeName, View};
@@ -155,6 +156,9 @@ pub(crate) struct PoolNodes {
     /// True once no catalog node stores an outdated name of the datacenter. After a rename, the
     /// leader rewrites such nodes in batches.
     is_datacenter_current: bool,
+    /// True once the service `consul` has no instance that a restore has brought in for a server of
+    /// another cluster.
+    are_former_servers_removed: bool,
 }
 
 impl PoolNodes {
@@ -196,6 +200,7 @@ impl PoolNodes {
         // stop waiting for it.
         self.written_through = 0;
         self.is_datacenter_current = false;
+        self.are_former_servers_removed = false;
     }
 
     /// The health of a server's disk, as the server announces it in its gossip tags.
@@ -334,6 +339,10 @@ impl PoolNodes {
             commands = rename_datacenter(view, &own_node.datacenter);
             self.is_datacenter_current = commands.is_empty();
         }
+        if commands.is_empty() && !self.are_former_servers_removed {
+            commands = self.remove_former_servers(view);
+            self.are_former_servers_removed = commands.is_empty();
+        }
         let nodes_max = NODES_PER_TICK_MAX.saturating_sub(commands.len());
         for _ in 0..nodes_max {
             let Some(name) = self.queue.pop_first() else {
@@ -355,6 +364,35 @@ impl PoolNodes {
             return None;
         }
         Some(Command::Catalog(CatalogCommand::Batch(commands)))
+    }
+
+    /// Returns the commands that remove restored instances of the service `consul` from nodes that
+    /// are not servers of this cluster. Nothing else would take them out of DNS.
+    fn remove_former_servers(&self, view: &View) -> Vec<CatalogCommand> {
+        let service = SERVER_SERVICE.into();
+        view.catalog()
+            .instances(&service)
+            .filter(|instance| instance.id.as_str() == SERVER_SERVICE)
+            .filter(|instance| instance.modify_index < view.restored_index())
+            .filter(|instance| self.is_former_server(view, &instance.node))
+            .take(NODES_PER_TICK_MAX)
+            .map(|instance| deregister_server(view, &instance.node))
+            .collect()
+    }
+
+    /// True if `node` is not a server of this cluster, and would never fail by itself. A node with
+    /// a `serfHealth` check and no running agent does fail, and is then removed.
+    fn is_former_server(&self, view: &View, node: &NodeName) -> bool {
+        let name = node.folded();
+        if view.servers().any(|row| row.name.folded() == name) {
+            return false;
+        }
+        match self.cluster_member(view, &name) {
+            Some(member) if member.status == PoolStatus::Alive => {
+                !member.is_server || member.program.is_consul_server()
+            }
+            _ => health(view, node).is_none(),
+        }
     }
 
     /// Queues the nodes that are due for a comparison with the gossip pool: all of them once per
@@ -612,6 +650,21 @@ fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> Cat
     CatalogCommand::Register(Box::new(register))
 }
 
+/// Returns the command that removes the service `consul` from a node, and the node with it if the
+/// node has nothing else.
+fn deregister_server(view: &View, node: &NodeName) -> CatalogCommand {
+    let catalog = view.catalog();
+    let mut sessions = view.sessions().iter();
+    let is_in_use = catalog.services_on(node).count() > 1
+        || catalog.checks_on(node).next().is_some()
+        || sessions.any(|session| session.node.folded() == node.folded());
+    CatalogCommand::Deregister(Deregister {
+        node: node.clone(),
+        service_id: is_in_use.then(|| SERVER_SERVICE.into()),
+        check_id: None,
+    })
+}
+
 fn deregister(node: &NodeName) -> CatalogCommand {
     CatalogCommand::Deregister(Deregister {
         node: node.clone(),
@@ -621,9 +674,11 @@ fn deregister(node: &NodeName) -> CatalogCommand {
 
 #[cfg(test)]
 mod tests {
+    use tribune_state::backup::{BackupCommand, RestoreScope, Row};
+    use tribune_state::catalog::ServiceRow;
     use tribune_state::cluster_settings::SystemCommand;
     use tribune_state::session::{SessionCommand, SessionCreate};
-    use tribune_state::{Entry, LogIndex, Stamp, Store};
+    use tribune_state::{Entry, Index, LogIndex, Stamp, Store};
 
     use super::*;
     use crate::cluster_identity::ClusterId;
@@ -759,6 +814,67 @@ mod tests {
         leader.register("web", false);
         leader.run_after(RETURN_TIME);
         assert_eq!(leader.node("web"), Some((String::new(), None)));
+    }
+
+    #[test]
+    fn restored_servers_of_another_cluster_leave_the_service_consul() {
+        let node = |name: &str| NodeRow {
+            node: name.into(),
+            address: "1.1.1.1".into(),
+            ..NodeRow::default()
+        };
+        let instance = |node: &str, service: &str| ServiceRow {
+            node: node.into(),
+            id: service.into(),
+            service: service.into(),
+            ..ServiceRow::default()
+        };
+        let mut backup = Vec::new();
+        for name in ["bare", "busy", "client", "own"] {
+            Row::Node(node(name).into()).put(&mut backup);
+            Row::Service(instance(name, SERVER_SERVICE).into()).put(&mut backup);
+        }
+        Row::Service(instance("busy", "vault").into()).put(&mut backup);
+
+        let mut leader = Leader::default();
+        let server = ServerRow {
+            name: "own".into(),
+            ..ServerRow::default()
+        };
+        leader.apply(Command::System(SystemCommand::PutServer(Box::new(server))));
+        leader.set("client", "", PoolStatus::Alive);
+        let finish = BackupCommand::Finish {
+            id: 1,
+            bytes: backup.len() as u64,
+            scope: RestoreScope::All(Index(1)),
+        };
+        leader.apply(Command::Backup(BackupCommand::Part {
+            id: 1,
+            offset: 0,
+            bytes: backup.into(),
+        }));
+        leader.apply(Command::Backup(finish));
+        let by_hand = Register {
+            node: node("manual"),
+            skip_node_update: false,
+            service: Some(instance("manual", SERVER_SERVICE)),
+            checks: Vec::new(),
+        };
+        leader.apply(Command::Catalog(CatalogCommand::Register(by_hand.into())));
+        leader.nodes.begin(leader.now);
+        leader.run_until_idle();
+
+        let view = leader.store.view();
+        let instances = view.catalog().all_services();
+        let remaining: Vec<_> = instances
+            .map(|row| format!("{} on {}", row.id, row.node))
+            .collect();
+        assert_eq!(
+            remaining,
+            ["vault on busy", "consul on manual", "consul on own"]
+        );
+        assert_eq!(leader.node("bare"), None);
+        assert_eq!(leader.node("client"), agent("", true));
     }
 
     #[test]
