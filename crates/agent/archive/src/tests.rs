@@ -126,6 +126,25 @@ fn rows_are_the_same_from_consul_to_tribune_and_back() {
 }
 
 #[test]
+fn the_servers_are_not_exported_as_the_service_consul() {
+    let service = |id: &str| json!({ "Node": "n", "Service": { "ID": id, "Service": id } });
+    let check = json!({ "Node": "n", "Check": { "CheckID": "c", "ServiceID": "consul" } });
+    let records = [
+        json!({ "Node": "n" }),
+        service("consul"),
+        service("web"),
+        check,
+    ];
+    let archive = of_consul(&state(&records.map(|record| (0, record))));
+    let converted = convert_for_consul_in_memory(&archive, ConsulVersion::OLDEST).unwrap();
+    let (rows, _) = rows_of(&converted.archive).unwrap();
+    assert!(
+        matches!(&*rows, [Row::Node(_), Row::Service(web)] if web.id.as_str() == "web"),
+        "{rows:?}"
+    );
+}
+
+#[test]
 fn references_are_spelled_as_the_rows_that_consul_takes_them_for() {
     let service = |id: &str| {
         (

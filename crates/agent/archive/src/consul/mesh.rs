@@ -2,10 +2,10 @@
 //! An import turns Consul's *records* into Tribune's *rows*. The CA (certificate authority) is
 //! spread over three kinds of records: roots, keys and settings.
 //!
-//! An export adds the active root's key and certificate to the CA settings, because Consul reads
-//! them from there. An import removes them again, so that the API does not show them as the
-//! operator's. `added_by_tribune` names them. Consul ignores that field, so `EXPORTED_ROOT` also
-//! marks them, for an archive that Consul has restored and saved again.
+//! Exports of earlier versions of Tribune have the active root's key and certificate in the CA
+//! settings. An import removes them, so that the API does not show them as the operator's.
+//! `added_by_tribune` names them. Consul ignores that field, so `EXPORTED_ROOT` also marks them,
+//! for an archive that Consul has restored and saved again.
 //!
 //! Invariant: an intention is read with all of its fields, or the archive is refused.
 
@@ -13,12 +13,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ring::digest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::json::decode_base64;
+use tribune_api::schema::is_same_field;
 use tribune_api::time::GoTime;
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Entry, ServiceIntentions};
@@ -94,12 +96,18 @@ struct RootRecord {
 /// The private key and the certificates of Consul's built-in CA, as its archive stores them. The
 /// CA's settings can also contain `PrivateKey` and `RootCert`, so this type is used to read a key
 /// from the settings as well.
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct KeyRecord {
+    #[serde(rename = "ID", skip_deserializing)]
+    id: String,
     private_key: String,
     root_cert: String,
     intermediate_cert: String,
+    #[serde(skip_deserializing)]
+    create_index: u64,
+    #[serde(skip_deserializing)]
+    modify_index: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -110,6 +118,7 @@ struct ConfigRecord {
     provider: String,
     /// The names of the CA settings that an export has added to `config`, so that an import can
     /// remove them. Consul ignores this field.
+    #[serde(skip_serializing)]
     added_by_tribune: Vec<String>,
     /// The CA's settings, by name.
     config: RawConfig,
@@ -324,8 +333,8 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
 }
 
 /// Appends the mesh's certificate authority to `out`, in the format of Consul's archives: one
-/// record for each root certificate, and one for the CA's configuration. No separate record is
-/// written for the private key, because Consul reads the key from the CA's configuration.
+/// record for each root certificate, one for the CA's configuration, and the records with the
+/// private key. The key stays out of the configuration, because Consul's API shows all of that.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
     // Inactive CA roots are exported as replaced now, because they may have signed certificates
     // until a moment ago. Consul trusts a replaced root until those have expired.
@@ -364,8 +373,12 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
         let record = root_record(root, &ca, &cluster, now);
         put_with_times(out, &json!(record))?;
         if root.active {
+            let config = config_record(stored_settings(&ca)?, cluster);
+            for id in key_record_ids(&config.config) {
+                out.push(CA_KEY);
+                put(out, &json!(key_record(id, root)))?;
+            }
             out.push(CA_CONFIG);
-            let config = config_record(stored_settings(&ca)?, root, cluster);
             put(out, &json!(config))?;
         }
     }
@@ -409,46 +422,72 @@ fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
     Ok(settings.unwrap_or_default())
 }
 
-/// Builds Consul's CA settings from the operator's, plus the key and certificate of `root`.
-fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
-    // This function writes the root's key and certificate to the settings `PrivateKey` and
-    // `RootCert`. If either did not come from the operator, `added_by_tribune` names it, so that an
-    // import can remove it again.
-    //
-    // If the operator has set `PrivateKey` but no `RootCert`, both count as added, because the
-    // root's key overwrites the operator's below.
-    let has_root_cert = is_set(&configured, "RootCert");
-    let is_from_operator = |name: &str| is_set(&configured, name) && has_root_cert;
-    let added_by_tribune = ROOT_SETTINGS
-        .into_iter()
-        .filter(|name| !is_from_operator(name))
-        .map(str::to_owned)
-        .collect();
+/// True if an operator has put a private key into the CA's settings.
+pub(super) fn has_key_in_settings(ca: &MeshCa) -> bool {
+    stored_settings(ca).is_ok_and(|settings| !text_setting(&settings, "PrivateKey").is_empty())
+}
 
+/// Builds Consul's CA settings from the operator's.
+fn config_record(configured: RawConfig, cluster_id: String) -> ConfigRecord {
     let mut settings = RawConfig::new();
     settings.insert("LeafCertTTL".to_owned(), "72h".into());
     settings.insert("IntermediateCertTTL".to_owned(), "8760h".into());
-    settings.extend(configured);
-    settings.insert(
-        "PrivateKey".to_owned(),
-        root.signing_key.expose().as_str().into(),
-    );
-    settings.insert("RootCert".to_owned(), root.root_cert.as_str().into());
-    if !has_root_cert {
-        settings.insert(EXPORTED_ROOT.to_owned(), root.id.as_str().into());
+    for (name, value) in configured {
+        // Tribune also accepts `private_key`. The ids of the key records depend on whether Consul
+        // recognises these settings, so they get their usual spelling.
+        let usual = ROOT_SETTINGS
+            .into_iter()
+            .find(|usual| is_same_field(usual, &name));
+        settings.insert(usual.map_or(name, str::to_owned), value);
     }
     ConfigRecord {
         cluster_id,
         provider: "consul".to_owned(),
-        added_by_tribune,
+        added_by_tribune: Vec::new(),
         config: settings,
     }
 }
 
-fn is_set(settings: &RawConfig, name: &str) -> bool {
+fn key_record(id: String, root: &CaRoot) -> KeyRecord {
+    KeyRecord {
+        id,
+        private_key: root.signing_key.expose().clone(),
+        root_cert: root.root_cert.clone(),
+        intermediate_cert: String::new(),
+        create_index: root.create_index.0,
+        modify_index: root.modify_index.0,
+    }
+}
+
+/// Returns the ids under which Consul looks for the key of a primary datacenter's built-in CA. An
+/// id is a hash of the CA's settings, and later versions include the type and size of the key. An
+/// export has a record for both forms, because the version that changed the form is unknown.
+///
+/// Source: the ids in archives of Consul 1.8.7 and 1.23.
+fn key_record_ids(settings: &RawConfig) -> [String; 2] {
+    let key = text_setting(settings, "PrivateKey");
+    let certificate = text_setting(settings, "RootCert");
+    [
+        format!("{key},{certificate},true"),
+        format!("{key},{certificate},ec,256,true"),
+    ]
+    .map(|text| fingerprint(&text))
+}
+
+/// Returns the SHA-256 hash of `text`, as hexadecimal bytes with colons between them.
+fn fingerprint(text: &str) -> String {
+    let hash = digest::digest(&digest::SHA256, text.as_bytes());
+    let bytes = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    bytes.collect::<Vec<_>>().join(":")
+}
+
+/// Returns a setting of the CA, or an empty string if it is not set.
+fn text_setting<'a>(settings: &'a RawConfig, name: &str) -> &'a str {
     settings
-        .get(name)
-        .is_some_and(|value| !value.is_null() && value != "")
+        .iter()
+        .find(|(key, _)| is_same_field(key, name))
+        .and_then(|(_, value)| value.as_str())
+        .unwrap_or_default()
 }
 
 /// Extracts the cluster id from the URI `spiffe://<id>.consul` in a root certificate.
@@ -464,6 +503,63 @@ fn cluster_id(pem: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn exported(root: CaRoot) -> Vec<(u8, Value)> {
+        let mut bytes = Vec::new();
+        write_authority(&mut bytes, &[Row::CaRoot(root.into())]).unwrap();
+        let mut records = Vec::new();
+        let mut unread = bytes.as_slice();
+        while let Some((code, rest)) = unread.split_first() {
+            unread = rest;
+            let mut decoder = Decoder::new(&mut unread);
+            decoder.times = TIMES;
+            records.push((*code, decoder.value().unwrap()));
+        }
+        records
+    }
+
+    #[test]
+    fn the_key_is_exported_where_consul_keeps_it_and_not_in_the_settings() {
+        let record = RootRecord {
+            active: true,
+            // This is `spiffe://id.consul`.
+            root_cert: "c3BpZmZlOi8vaWQuY29uc3Vs".to_owned(),
+            ..RootRecord::default()
+        };
+        let Row::CaRoot(root) = root_row(&record, "the key") else {
+            panic!("not a root");
+        };
+        let mut records = exported(Arc::unwrap_or_clone(root));
+        records.retain(|(_, record)| record.to_string().contains("the key"));
+        let codes: Vec<_> = records.iter().map(|(code, _)| *code).collect();
+        assert_eq!(codes, [CA_KEY, CA_KEY]);
+        // These are the ids in the archives of Consul 1.8.7 and 1.23.
+        for ((_, record), start) in records.iter().zip(["07:80:c8:de:f6", "fb:50:9b:45:1a"]) {
+            assert!(record["ID"].as_str().unwrap().starts_with(start));
+        }
+    }
+
+    #[test]
+    fn an_operators_key_is_exported_in_the_usual_spelling() {
+        let settings = RawConfig::from_iter([("private_key".to_owned(), "k".into())]);
+        let exported = config_record(settings, String::new()).config;
+        assert_eq!(exported["PrivateKey"], "k");
+        assert!(!exported.contains_key("private_key"));
+    }
+
+    #[test]
+    fn the_key_that_an_earlier_export_has_added_to_the_settings_is_removed() {
+        let settings = json!({ "PrivateKey": "k", "RootCert": "c", EXPORTED_ROOT: "r", "A": 1 });
+        let record: ConfigRecord = decode_record(json!({ "Config": settings })).unwrap();
+        let root = RootRecord {
+            id: "r".to_owned(),
+            ..RootRecord::default()
+        };
+        assert_eq!(
+            Value::from(record.operator_settings(&root)),
+            json!({ "A": 1 })
+        );
+    }
 
     #[test]
     fn damaged_ca_settings_are_not_replaced_by_the_defaults() {

@@ -5,7 +5,9 @@
 
 mod acl;
 pub(crate) mod entries;
+mod fields;
 pub(crate) mod head;
+mod losses;
 mod mesh;
 mod mesh_export;
 pub(crate) mod msgpack;

@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use tribune_mesh_model::kind;
+use tribune_state::acl::Resource;
 
 /// A major and minor version of Consul. A version counts as supporting a feature only if all of its
 /// patch releases do.
@@ -24,6 +25,8 @@ impl ConsulVersion {
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
     pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
+    pub(super) const VIRTUAL_ADDRESSES: ConsulVersion = ConsulVersion(1, 11);
+    pub(super) const KEY_VALIDATION: ConsulVersion = ConsulVersion(1, 22);
     /// The first minor version whose releases all support header matches with `Contains` or
     /// `IgnoreCase`. Consul added them in 1.20.1, but this type cannot tell 1.20.1 from 1.20.0.
     pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
@@ -42,6 +45,35 @@ impl ConsulVersion {
         let major = numbers.next()?.ok()?;
         let minor = numbers.next()?.ok()?;
         Some(ConsulVersion(major, minor))
+    }
+
+    /// Returns true if this version of Consul obeys the rules for `resource` in a policy. It
+    /// accepts the rules for an unknown resource, and ignores them.
+    pub fn has_resource(self, resource: Resource) -> bool {
+        match resource {
+            Resource::Mesh => self >= ConsulVersion(1, 11),
+            Resource::Peering => self >= Self::PEERS,
+            Resource::Acl
+            | Resource::Agent
+            | Resource::Event
+            | Resource::Intention
+            | Resource::Key
+            | Resource::Keyring
+            | Resource::Node
+            | Resource::Operator
+            | Resource::Query
+            | Resource::Service
+            | Resource::Session => true,
+        }
+    }
+
+    /// Returns true if a binding rule in this version of Consul can have this `BindType`.
+    pub(super) fn has_bind_type(self, bind_type: &str) -> bool {
+        match bind_type {
+            "service" | "node" | "role" => true,
+            "templated-policy" => self >= Self::TEMPLATED_POLICIES,
+            _ => self >= ConsulVersion(1, 18),
+        }
     }
 
     /// Returns true if this version of Consul supports configuration entries of the given `kind`.
@@ -106,7 +138,7 @@ fn is_supported(path: &str, fields: &str) -> bool {
 }
 
 /// True if `inner` is the field `outer`, or a part of it.
-fn is_within(inner: &str, outer: &str) -> bool {
+pub(super) fn is_within(inner: &str, outer: &str) -> bool {
     inner
         .strip_prefix(outer)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_state::NodeName;
-use tribune_state::acl::{AclRow, Grant};
-use tribune_state::catalog::NodeRow;
+use tribune_state::catalog::{NodeRow, SERVER_SERVICE};
 use tribune_state::kv::KvRow;
 
+use super::losses::Losses;
 use super::msgpack::{put, put_bytes};
 use super::version::ConsulVersion;
 use super::{
@@ -152,18 +152,17 @@ fn write_records(
     let mut entries = Vec::new();
     let mut ca_rows = Vec::new();
 
-    let mut losses = Vec::new();
+    let mut losses = Losses::new(version);
     let contents = crate::read(input, &mut |row| {
+        if is_of_server_service(&row) {
+            return Ok(());
+        }
+        losses.add(&row);
         put_row(&mut buffer, &row, &mut nodes)?;
         match row {
             Row::Key(row) => tombstones.cover(row.key()),
             Row::Entry(entry) => entries.push(entry),
             Row::CaRoot(_) | Row::MeshCa(_) => ca_rows.push(row),
-            Row::Acl(row) => {
-                if let Some(loss) = lost_templates(&row, version) {
-                    losses.push(loss);
-                }
-            }
             _ => {}
         }
         size += buffer.len() as u64;
@@ -171,6 +170,7 @@ fn write_records(
     })?;
 
     let mesh_losses = super::mesh_export::write(&mut buffer, &entries, version)?;
+    let mut losses = losses.finish();
     losses.extend(mesh_losses);
     super::mesh::write_authority(&mut buffer, &ca_rows)?;
     let index = contents.meta.index;
@@ -185,6 +185,16 @@ fn write_records(
         size: size + buffer.len() as u64,
         losses,
     })
+}
+
+/// True for the rows that list Tribune's servers as the service `consul`. An export leaves them
+/// out, because Consul's leader registers its own servers, and would keep these in DNS as well.
+fn is_of_server_service(row: &Row) -> bool {
+    match row {
+        Row::Service(service) => service.id.as_str() == SERVER_SERVICE,
+        Row::Check(check) => check.service_id.as_str() == SERVER_SERVICE,
+        _ => false,
+    }
 }
 
 /// The existing KV keys for which an export to Consul writes an artificial tombstone.
@@ -236,27 +246,6 @@ impl Tombstones {
     }
 }
 
-/// Returns a warning for an export to Consul, if the token or role `row` has templated policies and
-/// Consul `version` does not support them.
-fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
-    let has_template = row
-        .grants()
-        .iter()
-        .any(|grant| matches!(grant, Grant::Template { .. }));
-    if !has_template || version >= ConsulVersion::TEMPLATED_POLICIES {
-        return None;
-    }
-    let noun = if row.token().is_some() {
-        "token"
-    } else {
-        "role"
-    };
-    Some(format!(
-        "the {noun} {} loses its templated policies: Consul {version} has none",
-        row.id
-    ))
-}
-
 /// The nodes read so far, by lower-case name. Consul's record of a service or check repeats its
 /// node.
 type Nodes = HashMap<NodeName, Arc<NodeRow>>;
@@ -278,7 +267,7 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
         // `write_records` writes the first three kinds after all other rows. The last three are
-        // not exported to Consul.
+        // not exported to Consul, and `Losses` reports them.
         Row::Entry(_)
         | Row::MeshCa(_)
         | Row::CaRoot(_)
