@@ -18,6 +18,10 @@ pub(crate) const FLAG: Flag = Flag::text(
      default.",
 );
 
+/// The configuration file that `migrate back` writes for Consul's servers. Its name sorts last,
+/// because Consul reads the files of a directory by name, and later files override earlier ones.
+pub(crate) const EXTRA_FILE: &str = "zz-back.json";
+
 pub(crate) struct Directory {
     path: PathBuf,
     _lock: DirLock,

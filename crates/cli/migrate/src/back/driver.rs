@@ -25,7 +25,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
 use super::reach::{self, JoinedServers};
-use super::{JOURNAL, Journal, WayBackError, fresh, marker};
+use super::{JOURNAL, Journal, WayBackError, extra_file, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
 use crate::join::join_some;
@@ -242,12 +242,14 @@ pub(super) async fn conclude(
     consul: &Client,
 ) -> Result<(), Failure> {
     let had_marker = marker::remove(consul, &journal.id).await?;
+    extra_file::remove_temporary_key(directory)?;
     directory.remove(JOURNAL)?;
     // The marker is a prepared query that this command creates in Consul, and deletes above once
     // the final checks have passed. If it was already missing, an earlier run has got this far too,
     // and was stopped before it deleted the journal.
     if !had_marker {
         console.line("The way back had passed its checks, and nothing is left to clean up.");
+        console.line(&extra_file::advice(directory, journal));
         return Ok(());
     }
     let port = journal.gossip_port;
@@ -255,6 +257,7 @@ pub(super) async fn conclude(
     console.line(&format!(
         "Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."
     ));
+    console.line(&extra_file::advice(directory, journal));
     Ok(())
 }
 
@@ -627,8 +630,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Deregisters Tribune's servers from the service `consul`, where the restored catalog lists
-    /// them. Consul's leader would never remove them.
+    /// Deregisters Tribune's servers from the service `consul`. Consul's leader has registered them
+    /// if it saw them before they withdrew, and would never remove them.
     async fn deregister_tribune_servers(&self) -> Result<(), Failure> {
         let tribune_agents = self.tribune.report().await?.tribune_agents;
         let path = format!("/v1/catalog/service/{SERVER_SERVICE}");

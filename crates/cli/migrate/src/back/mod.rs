@@ -10,6 +10,7 @@
 
 mod decision;
 mod driver;
+mod extra_file;
 mod fresh;
 mod marker;
 mod reach;
@@ -27,15 +28,15 @@ use tribune_archive::ConsulVersion;
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::gossip_key::new_key;
-use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::SortedSet;
 
 use self::decision::{Contact, Halt, Progress};
+use self::extra_file::{Ports, Settings};
 use crate::consul::{self, AgentInfo};
-use crate::directory::{self, Directory};
+use crate::directory::{self, Directory, EXTRA_FILE};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Servers};
 use crate::target::{self, Tribune};
 use crate::{TIMEOUT_FLAG, listed};
@@ -104,9 +105,6 @@ const GOSSIP_PORT_MIN: u16 = 8311;
 /// The upper end of the range in which `migrate back` usually picks the new servers' gossip port.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
-/// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
-/// of a directory in the order of their names, and later files override earlier ones.
-const EXTRA_FILE: &str = "zz-back.json";
 
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
@@ -286,6 +284,7 @@ pub(crate) async fn forget_if_joined(
     match directory.load::<Journal>(JOURNAL)? {
         Some(journal) if journal.progress == Progress::Joined => {
             marker::remove(consul, &journal.id).await?;
+            extra_file::remove_temporary_key(directory)?;
             directory.remove(JOURNAL)
         }
         _ => Ok(()),
@@ -354,7 +353,7 @@ fn oldest_consul_version(members: &[consul::Member], report: &ModeReport) -> Con
 
 fn show_losses(console: &mut Console, losses: &[String]) {
     if !losses.is_empty() {
-        console.line("Consul cannot store all of Tribune's data:");
+        console.line("Consul cannot store all of Tribune's data, or treats it differently:");
     }
     for loss in losses {
         console.line(&format!("  - {loss}"));
@@ -431,7 +430,7 @@ async fn prepare(
         ..Journal::default()
     };
     directory.store(JOURNAL, &journal)?;
-    directory.write(EXTRA_FILE, indented(&settings, "  ")?.as_bytes())?;
+    directory.store(EXTRA_FILE, &settings)?;
     show_next_steps(console, directory, &settings, &info);
     Ok(())
 }
@@ -456,23 +455,6 @@ async fn announce_old_servers_stopped(
         Some(last_stop_ms) if report.consul_servers.is_empty() => Ok(last_stop_ms),
         _ => Ok(wall_ms()),
     }
-}
-
-/// The content of the configuration file that `-prepare` writes for Consul's servers.
-#[derive(Serialize)]
-struct Settings {
-    data_dir: String,
-    ports: Ports,
-    retry_join: Vec<SocketAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    encrypt: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disable_keyring_file: Option<bool>,
-}
-
-#[derive(Serialize)]
-struct Ports {
-    serf_lan: u16,
 }
 
 /// Chooses a gossip port for Consul's new servers that is not in `used`, the ports that pool
@@ -594,11 +576,16 @@ async fn undo(
     tribune
         .set(Mode::Serving, stopped.cloned().collect())
         .await?;
-    directory.remove(JOURNAL)?;
+    // The journal goes last, so that an interrupted undo leaves no temporary key behind.
     directory.remove(EXTRA_FILE)?;
+    directory.remove(JOURNAL)?;
     stops.finish(console).await;
     crate::interruptible(tribune.await_offer()).await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
+    console.line(&format!(
+        "Their copies of {EXTRA_FILE} are obsolete. Delete those only together with Consul's data, \
+         or a server that starts would use its data from before the move."
+    ));
     Ok(())
 }
 

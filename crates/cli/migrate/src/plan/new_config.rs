@@ -24,7 +24,7 @@ use super::findings::Finding;
 use super::old_config::OldConfig;
 use super::survey::{NewToken, Survey};
 use crate::consul::Member;
-use crate::directory::Directory;
+use crate::directory::{Directory, EXTRA_FILE};
 use crate::listed;
 use crate::security::SecuritySettings;
 
@@ -206,6 +206,7 @@ fn replace_old_addresses(addresses: &str, consul_servers: &[&Member], new_ip: Ip
 /// Returns the settings that all new servers inherit from Consul's datacenter.
 fn shared_settings(old: &OldConfig, survey: &Survey) -> SortedMap<&'static str, Json> {
     let kept = old
+        .of_operator()
         .rows()
         .filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
     let mut settings: SortedMap<&str, Json> =
@@ -277,6 +278,12 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
         let keys = left_out.join(", ");
         notes.push(Finding::note(format!(
             "The new files leave out these settings: {keys}."
+        )));
+    }
+    if old.has_rollback_file() {
+        notes.push(Finding::note(format!(
+            "The new servers inherit nothing from {EXTRA_FILE}, so they use the gossip port that \
+             Consul's servers had before the rollback."
         )));
     }
     if !paths.is_empty() {

@@ -12,12 +12,16 @@ use tribune_config::{Environment as _, Machine, hcl, json, keys_and_defaults};
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
+use crate::directory::EXTRA_FILE;
+
 #[derive(Default)]
 pub(crate) struct OldConfig {
     /// The settings by their full key, such as `ports.http`.
     values: SortedMap<&'static str, Json>,
     /// The keys that Tribune does not know.
     pub unknown: BTreeSet<String>,
+    /// The settings without the file that `migrate back` has written, if the server has that file.
+    without_rollback: Option<Box<OldConfig>>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +38,8 @@ impl OldConfig {
     /// of a directory are read in the order of their names.
     pub fn read(paths: &[String]) -> Result<OldConfig, Failure> {
         let mut config = OldConfig::default();
+        let mut without_rollback = OldConfig::default();
+        let mut has_rollback_file = false;
         for path in paths {
             let files =
                 config_files(Path::new(path)).map_err(failed(format!("Cannot read {path}")))?;
@@ -47,9 +53,25 @@ impl OldConfig {
                 let bytes = Machine.read_file(&file).map_err(failed(cannot_read()))?;
                 let text = tribune_api::text::read(&bytes).map_err(failed(cannot_read()))?;
                 config.add(&text).map_err(failed(cannot_read()))?;
+                if file.ends_with(EXTRA_FILE) {
+                    has_rollback_file = true;
+                } else {
+                    without_rollback.add(&text).map_err(failed(cannot_read()))?;
+                }
             }
         }
+        config.without_rollback = has_rollback_file.then(|| Box::new(without_rollback));
         Ok(config)
+    }
+
+    /// Returns the operator's own settings. They lack the gossip port, the data directory and the
+    /// key that `migrate back` has given the server, which new servers must not inherit.
+    pub fn of_operator(&self) -> &OldConfig {
+        self.without_rollback.as_deref().unwrap_or(self)
+    }
+
+    pub fn has_rollback_file(&self) -> bool {
+        self.without_rollback.is_some()
     }
 
     /// Parses the content of one file, and merges it into the settings.
@@ -162,6 +184,18 @@ fn config_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_of_a_rollback_is_in_effect_but_not_the_operators() {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, port) in [("agent.json", 9301), (EXTRA_FILE, 8311)] {
+            let settings = serde_json::json!({ "ports": { "serf_lan": port } });
+            std::fs::write(directory.path().join(name), settings.to_string()).unwrap();
+        }
+        let config = OldConfig::read(&[directory.path().display().to_string()]).unwrap();
+        assert_eq!(config.get("ports.serf_lan").unwrap(), 8311);
+        assert_eq!(config.of_operator().get("ports.serf_lan").unwrap(), 9301);
+    }
 
     #[test]
     fn a_syntax_error_has_its_line() {
