@@ -55,8 +55,15 @@ pub(crate) struct Identity {
 pub(crate) struct Settings {
     #[serde(rename = "ACLsEnabled")]
     pub acls_enabled: bool,
+    /// Consul 1.8 has this setting at the top level, and later versions in `acl_resolver`.
+    #[serde(rename = "ACLDefaultPolicy")]
+    acl_default_policy: Option<String>,
+    #[serde(rename = "ACLResolverSettings")]
+    acl_resolver: Option<Box<Settings>>,
     pub bind_addr: Option<String>,
     pub data_dir: String,
+    #[serde(rename = "KVMaxValueSize")]
+    pub kv_value_bytes_max: Option<usize>,
     pub leave_on_term: bool,
     #[serde(rename = "RetryJoinLAN")]
     pub retry_join: Option<Vec<String>>,
@@ -65,6 +72,12 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// True if access control allows what no rule decides.
+    pub fn allows_by_default(&self) -> bool {
+        let settings = self.acl_resolver.as_deref().unwrap_or(self);
+        settings.acl_default_policy.as_deref() == Some("allow")
+    }
+
     /// The address from which the agent connects to servers. `None` if it binds all addresses, in
     /// which case the operating system chooses one.
     pub fn bind_ip(&self) -> Option<IpAddr> {

@@ -6,22 +6,17 @@
 //!
 //! Invariant: what could not be checked is a finding too.
 
-use std::time::Duration;
-
-use tribune_api::operator::backup::RestoreReport;
-use tribune_archive::{CA_ROOTS, INTERNAL_RECORDS, UNUSABLE_AUTH_METHODS};
 use tribune_sorted::{SortedMap, SortedSet};
 
+pub(super) use super::data_findings::of_gap;
+pub(crate) use super::data_findings::of_restore;
 use super::old_config::OldConfig;
 use super::survey::Survey;
 use super::usage::Usage;
 use super::versions::{of_missing_features, of_streaming, of_versions};
 use crate::consul::AgentInfo;
-use crate::{listed, seconds};
+use crate::listed;
 
-/// A write outage that is longer than this is reported as a problem. Vault and Patroni give up
-/// their locks after about this long.
-const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
 const LEAVE_WARNING: &str = "A server that leaves as it stops shrinks the quorum, and `run` then \
     refuses to go on.";
@@ -227,88 +222,10 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     found
 }
 
-/// Lists the problems found by a trial restore of Consul's snapshot into Tribune. Examples are data
-/// that Tribune cannot import, and tokens that Consul lacks but that would remain in Tribune after
-/// the restore.
-pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for (what, left_out) in &report.left_out {
-        if what == INTERNAL_RECORDS {
-            continue;
-        }
-        let advice = match what.as_str() {
-            CA_ROOTS => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
-            _ => "Remove or replace them",
-        };
-        let count = left_out.count;
-        let reason = &left_out.reason;
-        found.push(Finding::change(format!(
-            "A restore leaves out {count} {what}: {reason}. {advice} first."
-        )));
-    }
-    // A restore imports some ACL auth methods even though Tribune cannot log anyone in with them.
-    if let Some(count) = report.taken.get(UNUSABLE_AUTH_METHODS) {
-        found.push(Finding::change(format!(
-            "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \
-             aws-iam. Replace them first."
-        )));
-    }
-    if let Some(token_changes) = &report.tokens {
-        for token in &token_changes.kept {
-            found.push(Finding::change(format!(
-                "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
-                 Tribune's servers empty, with the files from `migrate plan`."
-            )));
-        }
-    }
-    found
-}
-
-/// Reports the problems that a write outage of length `gap` would cause.
-pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
-    let mut found = Vec::new();
-    if gap > GAP_MAX {
-        found.push(Finding::change(format!(
-            "A gap of {} is longer than Vault or Patroni wait. Delete data, or use faster disks.",
-            seconds(gap)
-        )));
-    }
-    // Holders usually renew a session after half of its TTL, so only the other half may be left
-    // when writes begin to fail.
-    let sessions_at_risk: Vec<_> = usage
-        .session_ttls
-        .iter()
-        .filter(|(ttl, _)| *ttl / 2 < gap)
-        .map(|(_, name)| name)
-        .collect();
-    if !sessions_at_risk.is_empty() {
-        found.push(Finding::change(format!(
-            "The holders of these sessions may give up during the gap: {}. Raise their TTL above \
-             {}.",
-            listed(sessions_at_risk),
-            seconds(2 * gap)
-        )));
-    }
-    found
-}
-
 /// Reports the data in Consul's snapshot that the operator must look at before migrating to
 /// Tribune.
 pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
-    let mut found = Vec::new();
-    if !usage.invalid_keys.is_empty() {
-        found.push(Finding::note(format!(
-            "These keys have a space at either end or a `..` segment: {}. The new servers get \
-             disable_kv_key_validation = true, which Tribune's client agents need too.",
-            listed(&usage.invalid_keys)
-        )));
-    }
-    for (reason, names) in &usage.unsupported {
-        let names = listed(names);
-        found.push(Finding::change(format!(
-            "{names}: {reason}. Stop using this feature first."
-        )));
-    }
+    let mut found = super::data_findings::of_data(usage, survey);
     // The migration stops Consul's servers, so anything registered on their nodes, such as a
     // service, will be lost.
     let mut on_servers = SortedSet::new();
@@ -360,6 +277,8 @@ fn list_item(text: &str) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::time::Duration;
+
     use serde_json::json;
     use tribune_cli_base::decode;
 

@@ -7,13 +7,16 @@
 //!
 //! Invariant: it changes nothing in Consul.
 
+mod access;
 mod certificates;
+mod data_findings;
 pub(crate) mod findings;
 mod new_config;
 mod old_config;
 pub(crate) mod rehearsal;
 pub(crate) mod survey;
 mod unsupported;
+mod unwritable;
 pub(crate) mod usage;
 mod versions;
 

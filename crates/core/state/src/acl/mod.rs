@@ -46,7 +46,7 @@ pub use self::rules::{Access, Need, Resource, Rule, to_hcl};
 pub use self::settings::AclSettings;
 pub use self::tables::{AclIndexes, AclTables};
 pub use self::usage::{UsageCounts, UsageReport, UsedPermission};
-pub use self::validate::{is_identity_name, is_name, is_uuid};
+pub use self::validate::{complaint, is_identity_name, is_name, is_uuid};
 pub use self::write::{AclCommand, CopyChange};
 pub(crate) use self::write::{apply, copy, mark_as_copy};
 

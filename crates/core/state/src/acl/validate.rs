@@ -13,7 +13,7 @@ use tribune_sorted::SortedSet;
 use super::error::{AclWriteError, IdError};
 use super::templates::{MANAGEMENT_ID, READ_ONLY_ID, Template};
 use super::{AclKind, AclRow, AclTables, Details, Grant, MethodDetails, TokenDetails};
-use crate::level::{LEVEL_EXPIRY, Level};
+use crate::level::{LEVEL_EXPIRY, LEVEL_MAX, Level};
 
 /// Ids that start with this prefix are reserved for built-in rows.
 pub(super) const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
@@ -47,6 +47,20 @@ fn is_name_part(part: &str) -> bool {
 pub fn is_identity_name(name: &str) -> bool {
     // The rules are those for a role, plus: lower case only, and no `-` or `_` at either end.
     is_name(AclKind::Role, name) && name == name.trim_matches(['-', '_']).to_lowercase()
+}
+
+/// Returns the error that a client would get if it read `row` from `tables` and wrote it back. A
+/// restore does not validate rows, so this finds the imported rows that can no longer be updated.
+pub fn complaint(tables: &AclTables, row: &AclRow) -> Option<String> {
+    let mut row = row.clone();
+    if let Some(grants) = row.grants_mut() {
+        // A read leaves out the links to deleted policies and roles.
+        grants.retain(|grant| grant.template().is_some() || tables.linked(grant).is_some());
+    }
+    let is_new = false;
+    let before_any_expiry_ms = 0;
+    let error = completed(tables, row, is_new, before_any_expiry_ms, LEVEL_MAX).err()?;
+    Some(error.to_string())
 }
 
 /// Validates a new or updated row, and returns it in the form in which it is stored.
