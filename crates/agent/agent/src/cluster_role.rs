@@ -61,6 +61,7 @@ pub struct ServerPart {
     control: ServerControl,
     /// Queues the connections from Consul's agents until the API is ready to serve them.
     consul_connections: Option<mpsc::Receiver<ConsulConnection>>,
+    port_access: Arc<PortAccess>,
     /// The tasks that serve client agents and publish this server's state by gossip.
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -90,8 +91,10 @@ impl Participant {
                 .map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
+        let port_access = settings.rpc.access.clone();
+        port_access.set_starting(true);
         let consul_connections = if config.join.serves_consul_agents {
-            Some(admit_consul_agents(&settings.rpc.access, parts))
+            Some(admit_consul_agents(&port_access, parts))
         } else {
             None
         };
@@ -110,6 +113,7 @@ impl Participant {
             server,
             control,
             consul_connections,
+            port_access,
             tasks,
             shutdown,
         })))
@@ -163,6 +167,7 @@ impl Participant {
         let Participant::Server(running) = self else {
             return None;
         };
+        running.port_access.set_starting(false);
         let connections = running.consul_connections.take()?;
         Some(tribune_consul_rpc::serve(
             connections,

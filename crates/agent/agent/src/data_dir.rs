@@ -19,7 +19,7 @@ use tribune_membership::LanPool;
 use tribune_server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };
-use tribune_takeover::{Report, Takeover, TakeoverError, has_taken_over, servers};
+use tribune_takeover::{HandoverFiles, Report, Takeover, TakeoverError, has_taken_over, servers};
 
 /// How often the agent checks that its data directory still exists.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,13 +31,15 @@ pub struct Data {
     pub dir: Option<DataDir>,
     /// The report of the import, if this start has imported the files of a Consul agent.
     pub import: Option<Report>,
+    /// The instructions of `tribune migrate`, if this agent replaces a Consul server.
+    pub handover: Option<HandoverFiles>,
 }
 
 impl Data {
     /// Opens the configured data directory, if there is one. `accepted` lists the files that the
     /// operator has allowed to be missing.
     ///
-    /// The directory may belong to a Consul client agent that Tribune replaces. In that case, this
+    /// The directory may belong to a Consul agent that Tribune replaces. In that case, this
     /// imports Consul's files into a `tribune` subdirectory, and points `config` at that
     /// subdirectory. It also empties the default gossip label in `config`, because Consul's agents
     /// use none.
@@ -55,6 +57,7 @@ impl Data {
                 identity: Identity::fresh(node_id),
                 dir: None,
                 import: None,
+                handover: None,
             });
         };
         let options = DataDirOptions {
@@ -77,6 +80,7 @@ impl Data {
             identity: dir.identity.clone(),
             dir: Some(dir),
             import,
+            handover: None,
         })
     }
 }
@@ -104,7 +108,7 @@ fn retry_while_in_use<T, E: Display>(
     }
 }
 
-/// Returns an error if this agent has replaced a Consul agent too early, while the cluster's
+/// Returns an error if this client agent has replaced Consul's too early, while the cluster's
 /// servers still run Consul. If the agent has used Tribune servers before, the error is only
 /// logged.
 ///
@@ -115,7 +119,8 @@ pub async fn refuse_consul_servers(
     identity: &Identity,
     pool: &LanPool,
 ) -> Failure {
-    if has_taken_over(config)
+    if !config.role.server
+        && has_taken_over(config)
         && let Err(error) = servers::verify(pool).await
     {
         let is_data_dir_new = !identity.is_complete;

@@ -13,6 +13,7 @@ mod copies;
 mod data_dir;
 mod file_watch;
 mod gauges;
+mod in_place;
 mod listeners;
 pub mod load_balancers;
 mod mesh;

@@ -48,6 +48,7 @@ use tribune_reporting::{Activity, Part};
 use tribune_server::mesh::{roots, upkeep};
 use tribune_server::{DataDir, Identity, Server};
 use tribune_state::View;
+use tribune_takeover::Takeover;
 use tribune_telemetry::{Collector, Telemetry};
 
 use crate::cluster_role::Participant;
@@ -63,8 +64,8 @@ use crate::signals::{PidFile, Signals};
 use crate::threads::Threads;
 use crate::watch_handlers::Watches;
 use crate::{
-    bootstrap_entries, configured_services, configured_syncs, coordinate, data_dir, gauges, mesh,
-    sampling, sd_notify, self_checks, watch_handlers,
+    bootstrap_entries, configured_services, configured_syncs, coordinate, data_dir, gauges,
+    in_place, mesh, sampling, sd_notify, self_checks, watch_handlers,
 };
 
 /// How an agent has ended. Any error has already been printed.
@@ -131,7 +132,16 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
         .build()?;
     let has_dns = !loaded.config.network.dns.is_empty();
     let threads = Threads::start(has_dns)?;
-    let data = Data::open(&mut loaded.config, &args.accept_missing)?;
+    let mut handover = Takeover::find(&loaded.config).and_then(|takeover| takeover.handover());
+    if let Some(files) = &mut handover {
+        let _start_timeout_extender =
+            AbortOnDropHandle::new(runtime.spawn(boxed(sd_notify::extend_start())));
+        runtime.block_on(in_place::await_consul_stop(files, &loaded.config))?;
+    }
+    let data = Data {
+        handover,
+        ..Data::open(&mut loaded.config, &args.accept_missing)?
+    };
     let data_dir = loaded.config.role.data_dir.clone().unwrap_or_default();
     if matches!(greeting, Greeting::Banner) {
         banner(&loaded.config, &data.identity);
@@ -225,6 +235,13 @@ async fn serve(
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
+        if let (Some(files), Some(server)) = (&mut data.handover, participant.replica()) {
+            let access = &parts.security.access;
+            tokio::select! {
+                waited = in_place::await_data(files, &config, &server, access) => waited?,
+                error = participant.failed() => return Err(error),
+            }
+        }
         // The Raft log has been replayed at this point, so the code below can open the API and DNS
         // ports. There may be no leader yet, in which case early reads wait briefly for one.
         let dns_threads = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();

@@ -14,6 +14,7 @@ mod contents;
 mod error;
 mod json;
 mod origin;
+pub mod raw;
 #[cfg(test)]
 mod tests;
 

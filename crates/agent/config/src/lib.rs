@@ -255,6 +255,7 @@ fn build_for(
     host: Host,
 ) -> Result<Loaded, ConfigErrors> {
     findings.warnings.extend(settings.resolve_aliases());
+    in_place::imply_settings(&mut settings, host.environment);
     // Set the values that `hardened` implies, and report the settings that contradict them.
     validation::hardened::require(&mut settings, &mut findings);
     listen_addresses::expand_joins(&mut settings, host, &mut findings);

@@ -295,7 +295,7 @@ async fn follow_pool(
         let rest_time = began.elapsed() * REST_FACTOR;
 
         let policy = situation.policy();
-        if policy != logged_policy {
+        if policy != logged_policy && !situation.asks_for_standby {
             log_policy(policy, &situation.census);
             logged_policy = policy;
         }

@@ -1,4 +1,4 @@
-//! Reads the data directory of a Consul client agent, so that Tribune can take over its node. If a
+//! Reads the data directory of a Consul agent, so that Tribune can take over its node. If a
 //! file that the node needs cannot be used, that is an error. Anything else that is left out causes
 //! a warning.
 //!
@@ -13,13 +13,14 @@ use tribune_agent_core::import::{ImportedCheck, ImportedService, TtlReport};
 use tribune_api::text;
 use tribune_auth::agent_tokens::{TOKENS_FILE, TokenKind};
 use tribune_config::RuntimeConfig;
+use tribune_config::in_place::{OWN_DIR, WORK_DIR};
 use tribune_ordering::Order as _;
 use uuid::Uuid;
 
 use crate::record::Digest;
 use crate::registrations::{self, Decoded, FormatError};
 use crate::serf_snapshot::{SNAPSHOT_FILE, SerfSnapshot};
-use crate::{OWN_DIR, TakeoverError, read_file};
+use crate::{TakeoverError, read_file};
 
 const NODE_ID_FILE: &str = "node-id";
 const KEYRING_FILE: &str = "serf/local.keyring";
@@ -29,15 +30,18 @@ const CHECKS_DIR: &str = "checks";
 const REPORTS_DIR: &str = "checks/state";
 /// Consul's copies of configuration entries. They are skipped, as the servers hold the originals.
 const DEFAULTS_DIR: &str = "services/configs";
-/// The entries that are expected at the top of Consul's data directory. Others cause a warning. The
-/// last three hold nothing worth importing.
-const KNOWN_NAMES: [&str; 9] = [
+/// The entries that are expected at the top of Consul's data directory. Others cause a warning. Those
+/// after `serf` are not imported. A server's Raft data arrives by a restore.
+const KNOWN_NAMES: [&str; 12] = [
     NODE_ID_FILE,
     SERVICES_DIR,
     CHECKS_DIR,
     TOKENS_FILE,
     "serf",
     OWN_DIR,
+    WORK_DIR,
+    "raft",
+    "server_metadata.json",
     "checkpoint-signature",
     "audit",
     "lost+found",

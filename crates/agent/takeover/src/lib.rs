@@ -1,5 +1,5 @@
-//! Lets an agent start on the data directory of a stopped Consul client agent, as the same node
-//! with the same services, checks, gossip keys and tokens.
+//! Lets an agent start on the data directory of a stopped Consul agent, as the same node with the
+//! same services, checks, gossip keys and tokens. A server needs a handover from `tribune migrate`.
 //!
 //! Tribune keeps its own files in a subdirectory, so that Consul's agent can start again. If it
 //! has run in between, Tribune's next start imports what it changed.
@@ -9,6 +9,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod consul_files;
+mod handover;
 mod import;
 mod record;
 mod registrations;
@@ -25,26 +26,26 @@ use std::path::{Path, PathBuf};
 use tribune_agent_core::RestoreError;
 use tribune_config::RuntimeConfig;
 use tribune_config::error::error_list;
+use tribune_config::in_place::{OWN_DIR, handover_path};
 use tribune_server::{CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, IDENTITY_FILE};
 use tribune_storage::DiskError;
 
 use self::consul_files::ConsulFiles;
+pub use self::handover::HandoverFiles;
 pub use self::import::Report;
 use self::record::{RECORD_FILE, Record};
 use self::serf_snapshot::SerfSnapshot;
 
-/// The name of the subdirectory that Tribune uses inside Consul's data directory.
-const OWN_DIR: &str = "tribune";
 /// The size limit for any file that is read. The Serf snapshot needs about 50 bytes per agent.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// A data directory that has belonged to a Consul client agent.
+/// A data directory that has belonged to a Consul agent.
 #[derive(Debug)]
 pub struct Takeover {
     consul_dir: PathBuf,
 }
 
-/// Why this agent cannot take over the data directory of a Consul client agent.
+/// Why this agent cannot take over the data directory of a Consul agent.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(
@@ -58,6 +59,10 @@ pub enum TakeoverError {
     /// One of Tribune's own files is damaged. The text says what deleting the file leads to.
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
     OwnFile(PathBuf, &'static str),
+    #[error("the move from Consul was undone, so this data directory belongs to Consul again")]
+    Undone,
+    #[error("{0:?} is damaged: copy it from another server that has moved from Consul")]
+    DamagedHandover(PathBuf),
     #[error(transparent)]
     Registrations(#[from] RestoreError),
     #[error("cannot import the data of Consul's agent: {0}")]
@@ -67,16 +72,23 @@ pub enum TakeoverError {
 }
 
 impl Takeover {
-    /// Detects whether the configured data directory is that of a Consul client agent. Returns
-    /// `None` for any other directory, including a Consul server's, which is refused later.
+    /// Detects whether the configured data directory is that of a Consul agent. Returns `None` for
+    /// any other directory, and for a Consul server's without a handover, which is refused later.
     pub fn find(config: &RuntimeConfig) -> Option<Takeover> {
         if config.dev {
             return None;
         }
         let dir = config.role.data_dir.as_ref()?;
         let has = |file: &str| dir.join(file).exists();
-        let belongs_to_tribune = has(IDENTITY_FILE);
-        if belongs_to_tribune || CONSUL_SERVER_FILES.into_iter().any(has) {
+        if has(IDENTITY_FILE) {
+            return None;
+        }
+        if config.role.server && handover_path(dir).exists() {
+            return Some(Takeover {
+                consul_dir: dir.clone(),
+            });
+        }
+        if CONSUL_SERVER_FILES.into_iter().any(has) {
             return None;
         }
         // If Tribune has imported this directory before, the operator may have deleted Consul's
@@ -90,6 +102,12 @@ impl Takeover {
         Some(Takeover {
             consul_dir: dir.clone(),
         })
+    }
+
+    /// Returns the instructions of `tribune migrate`, if this agent replaces a Consul server.
+    pub fn handover(&self) -> Option<HandoverFiles> {
+        let has_handover = handover_path(&self.consul_dir).exists();
+        has_handover.then(|| HandoverFiles::new(&self.consul_dir))
     }
 
     /// Changes `data_dir` in `config` to the `tribune` subdirectory of Consul's data directory.

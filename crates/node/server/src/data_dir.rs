@@ -86,10 +86,9 @@ pub enum DataDirError {
     Identity(#[from] IdentityError),
     /// The directory belongs to Consul.
     #[error(
-        "data directory {path:?} belongs to Consul ({file} is in it), and only a client agent can \
-         take over, from a client agent: give a server an empty directory. To move a running \
-         cluster, use `tribune migrate`. To copy only its data, run `consul snapshot save` while \
-         Consul runs, and `tribune snapshot restore` afterwards"
+        "data directory {path:?} belongs to Consul ({file} is in it). To replace a Consul server, \
+         run `tribune migrate run -in-place` while Consul runs. To copy only its data, give this \
+         server an empty directory, and use `consul snapshot save` and `tribune snapshot restore`"
     )]
     Consul {
         /// The data directory.

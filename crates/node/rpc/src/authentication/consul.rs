@@ -8,6 +8,7 @@
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -113,6 +114,9 @@ pub(super) async fn accept(
     let queue = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
     let role = match access.admit(tls, &stream, protocol.purpose()) {
         Ok(role) => role,
+        Err(_) if access.is_starting.load(Ordering::Relaxed) => {
+            return Err(io::Error::other("this server does not have its data yet"));
+        }
         Err(fault) => {
             // The Consul agent's certificate was rejected. Record its address, so that Tribune's
             // report of cluster problems can list the agents that lack a valid certificate.

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -98,6 +99,9 @@ pub struct PortAccess {
     pub certificate_refused: Notify,
     /// On a server that serves Consul's agents: the channel that receives their connections.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
+    /// True while the server may still lack the CA that has signed the certificates of Consul's
+    /// agents. Their connections are then closed without blaming them.
+    is_starting: AtomicBool,
     /// Called with the address of a Consul agent that is refused because of its certificate, or of
     /// any peer whose certificate makes the TLS handshake fail. It is set only if
     /// `serve_consul_agents` is on, and lets the server tell the operator which of Consul's agents
@@ -222,6 +226,7 @@ impl PortAccess {
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
             consul_agents: OnceLock::new(),
+            is_starting: AtomicBool::new(false),
             on_uncertified: OnceLock::new(),
             datacenter: datacenter.to_owned(),
             pool: Mutex::new(Pool {
@@ -433,6 +438,11 @@ impl PortAccess {
         let (sender, connections) = mpsc::channel(consul::WAITING_MAX);
         self.consul_agents.get_or_init(|| sender);
         connections
+    }
+
+    /// Says whether the server is still waiting for its data.
+    pub fn set_starting(&self, is_starting: bool) {
+        self.is_starting.store(is_starting, Ordering::Relaxed);
     }
 
     /// Runs the handshake on a connection that this server has accepted. Returns `None` for the

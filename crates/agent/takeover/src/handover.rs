@@ -1,0 +1,59 @@
+//! The agent's side of the files through which `tribune migrate` directs a move in place. The
+//! module `tribune_config::in_place` defines them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use tribune_config::in_place::{
+    ARCHIVE_FILE, Handover, OWN_DIR, PROGRESS_FILE, Phase, Progress, WORK_DIR, handover_path,
+};
+use tribune_disk::private_file;
+
+use crate::TakeoverError;
+
+/// Reads the instructions for a server that replaces a Consul server, and reports its progress.
+#[derive(Debug)]
+pub struct HandoverFiles {
+    consul_dir: PathBuf,
+    reported: Option<Progress>,
+}
+
+impl HandoverFiles {
+    pub(crate) fn new(consul_dir: &Path) -> HandoverFiles {
+        HandoverFiles {
+            consul_dir: consul_dir.to_owned(),
+            reported: None,
+        }
+    }
+
+    /// # Errors
+    /// If the file is damaged, or is gone because the move was undone.
+    pub fn read(&self) -> Result<Handover, TakeoverError> {
+        let file = handover_path(&self.consul_dir);
+        let bytes = crate::read_file(&file)?.ok_or(TakeoverError::Undone)?;
+        serde_json::from_slice(&bytes).map_err(|_| TakeoverError::DamagedHandover(file))
+    }
+
+    /// Tells `tribune migrate` how far this agent has come. Writes the file only if that changes.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn report(&mut self, completed: Option<Phase>, obstacle: Option<String>) -> io::Result<()> {
+        let progress = Progress {
+            pid: std::process::id(),
+            completed,
+            obstacle,
+        };
+        if self.reported.as_ref() != Some(&progress) {
+            let file = self.consul_dir.join(OWN_DIR).join(PROGRESS_FILE);
+            private_file::write(&file, &serde_json::to_vec(&progress)?)?;
+            self.reported = Some(progress);
+        }
+        Ok(())
+    }
+
+    /// The archive that this agent restores in [`Phase::Restore`].
+    pub fn archive_path(&self) -> PathBuf {
+        self.consul_dir.join(WORK_DIR).join(ARCHIVE_FILE)
+    }
+}
