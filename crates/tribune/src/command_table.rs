@@ -173,6 +173,7 @@ pub const COMMANDS: &[Command] = &[
     members::COMMAND,
     tribune_cli_migrate::COMMAND,
     tribune_cli_migrate::back::COMMAND,
+    tribune_cli_migrate::machine::COMMAND,
     tribune_cli_migrate::plan::COMMAND,
     tribune_cli_migrate::run::COMMAND,
     tribune_cli_migrate::status::COMMAND,

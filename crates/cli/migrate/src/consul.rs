@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tribune_api::operator::keys::KeyringChange;
 use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Config, Error, raw};
@@ -23,6 +23,7 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a snapshot download may deliver no data. The limit is generous, because Consul writes
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
@@ -238,6 +239,22 @@ pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
         .consistent()
         .await
         .map(drop)
+}
+
+/// Waits until servers that have just been started have elected a leader.
+pub(crate) async fn await_leader(client: &Client, time_max: Duration) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        match confirm_leader(client).await {
+            Ok(()) => return Ok(()),
+            Err(error) if began.elapsed() > time_max => {
+                return Err(Failure::text(format!(
+                    "Consul has no leader ({error}). See its log, and run this command again"
+                )));
+            }
+            Err(_) => sleep(LEADER_POLL_INTERVAL).await,
+        }
+    }
 }
 
 /// Adds a harmless entry to Consul's Raft log, because Consul refuses to take a snapshot while the

@@ -4,10 +4,28 @@
 use std::cell::RefCell;
 
 use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 
 /// Runs the futures concurrently, and returns their results in the same order.
 pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     join_some(futures.map(|future| async move { Some(future.await) })).await
+}
+
+/// Runs the futures concurrently, and returns their values in the same order. The first error
+/// cancels the others.
+pub(crate) async fn try_join_all<T, E>(
+    futures: impl Iterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    let mut running: FuturesUnordered<LocalBoxFuture<'_, (usize, Result<T, E>)>> = futures
+        .enumerate()
+        .map(|(position, future)| async move { (position, future.await) }.boxed_local())
+        .collect();
+    let mut values: Vec<Option<T>> = (0..running.len()).map(|_| None).collect();
+    while let Some((position, result)) = running.next().await {
+        values[position] = Some(result?);
+    }
+    Ok(values.into_iter().flatten().collect())
 }
 
 /// Runs the futures concurrently, and returns the results that are not `None`, in the same order.

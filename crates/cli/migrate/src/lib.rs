@@ -1,5 +1,6 @@
-//! `migrate`: moves a running Consul fleet to Tribune's servers, and back. It talks to both
-//! clusters through their HTTP API, and never stops or starts a server by itself.
+//! `migrate`: moves a running Consul fleet to Tribune's servers, and back. `run` moves it to new
+//! machines, and `in_place` on the servers' own. It talks to both clusters through their HTTP API,
+//! and reaches the servers' files and processes through a `shell`.
 //!
 //! Invariant: wherever a command is killed, at most one cluster accepts writes, and the one that
 //! accepts them next has every acknowledged write.
@@ -13,7 +14,9 @@ pub mod back;
 mod consul;
 mod directory;
 mod fence;
+mod in_place;
 mod join;
+pub mod machine;
 pub mod plan;
 mod roll_call;
 pub mod run;
@@ -21,7 +24,9 @@ mod security;
 mod servers;
 mod shell;
 pub mod status;
+mod supervisor;
 mod target;
+mod temporary_server;
 #[cfg(test)]
 mod testing;
 
@@ -38,10 +43,10 @@ pub const COMMAND: Command = Command {
 Replaces the servers of a Consul datacenter with Tribune's while its agents
 keep running. Keys, services, sessions, locks and tokens stay as they are.
 
-    $ {program} migrate plan -consul-config=/etc/consul.d -server=t1=10.0.0.11
-    $ {program} migrate run -tribune-addr=10.0.0.11:8500
+    $ {program} migrate plan -in-place
+    $ {program} migrate run -in-place
     $ {program} migrate status
-    $ {program} migrate back -prepare -tribune-addr=10.0.0.11:8500
+    $ {program} migrate back -in-place
 ",
     ..Command::PARENT
 };

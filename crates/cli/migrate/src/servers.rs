@@ -28,8 +28,9 @@ use crate::listed;
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(
     "stop-command",
-    "Shell command that stops the Consul server $NAME at $ADDRESS and keeps it from restarting. \
-     Without this flag, you are asked to stop each server yourself.",
+    "Shell command that stops $PROGRAM on the server $NAME at $ADDRESS, and keeps it from \
+     restarting. With -in-place or -to-old-servers, the default uses systemd. Otherwise, you are \
+     asked to stop each Consul server yourself.",
 );
 pub(crate) const STOPPED_FLAG: Flag = Flag::list(
     "stopped",
@@ -217,6 +218,7 @@ impl Requests {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", script])
+            .env("PROGRAM", "consul")
             .env("NAME", name)
             .env("ADDRESS", ip);
         command.stdin(Stdio::null()).stdout(io::stderr());

@@ -9,27 +9,24 @@
 //! *marker* is a prepared query that shows that Consul's servers have Tribune's data.
 
 use std::io::{self, Cursor};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
-use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_archive::{ConsulVersion, Converted};
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::{Console, Failure, Parsed, failed};
 use tribune_client::{Client, Error};
-use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
 use super::reach::{self, JoinedServers};
-use super::{JOURNAL, Journal, WayBackError, extra_file, fresh, marker};
+use super::{JOURNAL, Journal, WayBackError, catalog, extra_file, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
 use crate::join::join_some;
-use crate::servers::{self, POLL_INTERVAL, Servers};
+use crate::servers::{self, POLL_INTERVAL};
 use crate::target::{self, Tribune};
 use crate::{interruptible, seconds, since};
 
@@ -48,7 +45,6 @@ const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
 /// How often a restore is tried if Consul answers 500, with `ELECTION_PAUSE` between the attempts.
 const RESTORES_MAX: u32 = 4;
 const ELECTION_PAUSE: Duration = Duration::from_secs(1);
-const CANNOT_UPDATE_CATALOG: &str = "Cannot update Consul's catalog";
 const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
 /// `Tribune::set` takes the names of stopped Consul servers, to tell the agents that they are down.
@@ -564,11 +560,10 @@ impl Driver {
                 .set(Mode::Withdrawn, NO_STOPPED_SERVERS)
                 .await?;
         }
-        self.remove_tribune_peers().await?;
+        catalog::remove_tribune_servers(&self.consul, &self.tribune).await?;
         let servers = reach::raft_servers(&self.consul).await?;
         let port = self.journal.gossip_port;
-        self.register_consul_servers(&servers).await?;
-        self.deregister_tribune_servers().await?;
+        catalog::register_consul_servers(&self.consul, &servers).await?;
         console.line("Checking that agents reach Consul's servers");
         let consul = &self.consul;
         let observer = &self.tribune.client;
@@ -584,104 +579,4 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)?;
         conclude(console, &self.directory, &self.journal, &self.consul).await
     }
-
-    /// Removes Tribune's servers from Consul's Raft configuration.
-    ///
-    /// Until the handover, Tribune's servers advertised themselves in gossip as Consul servers, so
-    /// that Consul's agents would use them. If Consul's leader saw them before they stopped doing
-    /// so, it has added them as peers. Call this only after they have stopped, or the leader would
-    /// add them again.
-    async fn remove_tribune_peers(&self) -> Result<(), Failure> {
-        let tribune_servers = self.tribune.report().await?.servers;
-        let raft: RaftConfiguration =
-            consul::read(&self.consul, "/v1/operator/raft/configuration").await?;
-        for peer in &raft.servers {
-            let is_tribune = tribune_servers
-                .iter()
-                .any(|server| server.address == peer.address);
-            // A voter is left alone, so this cleanup never changes Consul's quorum.
-            if !peer.voter && is_tribune {
-                let removed = self.consul.operator().remove_peer(&peer.id).await;
-                removed.map_err(failed("Cannot remove Tribune's servers from Consul's Raft"))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Registers Consul's servers as the service `consul`, which Consul's leader would do only
-    /// after a minute.
-    async fn register_consul_servers(&self, servers: &Servers) -> Result<(), Failure> {
-        for (name, address) in servers {
-            let registration = ServerRegistration {
-                node: name,
-                address: address.ip(),
-                skip_node_update: true,
-                service: ServerService {
-                    service: SERVER_SERVICE,
-                    port: address.port(),
-                },
-            };
-            let body = serde_json::to_vec(&registration).map_err(failed(CANNOT_UPDATE_CATALOG))?;
-            self.consul
-                .put("/v1/catalog/register", body)
-                .await
-                .map_err(failed(CANNOT_UPDATE_CATALOG))?;
-        }
-        Ok(())
-    }
-
-    /// Deregisters Tribune's servers from the service `consul`. Consul's leader has registered them
-    /// if it saw them before they withdrew, and would never remove them.
-    async fn deregister_tribune_servers(&self) -> Result<(), Failure> {
-        let tribune_agents = self.tribune.report().await?.tribune_agents;
-        let path = format!("/v1/catalog/service/{SERVER_SERVICE}");
-        let instances: Vec<ServerInstance> = consul::read(&self.consul, &path).await?;
-        for ServerInstance { node } in instances {
-            if !tribune_agents.contains(&node) {
-                continue;
-            }
-            let service = ServerDeregistration {
-                node,
-                service_id: SERVER_SERVICE,
-            };
-            let body = serde_json::to_vec(&service).map_err(failed(CANNOT_UPDATE_CATALOG))?;
-            self.consul
-                .put("/v1/catalog/deregister", body)
-                .await
-                .map_err(failed(CANNOT_UPDATE_CATALOG))?;
-        }
-        Ok(())
-    }
-}
-
-/// The body of a catalog registration. The type in `tribune_api` cannot be used, because Consul 1.8
-/// refuses some of its fields.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerRegistration<'a> {
-    node: &'a str,
-    address: IpAddr,
-    skip_node_update: bool,
-    service: ServerService,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerService {
-    service: &'static str,
-    port: u16,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerInstance {
-    node: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServerDeregistration {
-    node: String,
-    #[serde(rename = "ServiceID")]
-    service_id: &'static str,
 }

@@ -8,7 +8,9 @@
 //! it, and join only once they have Tribune's data. To keep them apart, they gossip on a port that
 //! no agent knows. A temporary gossip key also defeats the joins that they attempt on startup.
 
+mod catalog;
 mod decision;
+mod direct;
 mod driver;
 mod extra_file;
 mod fresh;
@@ -39,21 +41,31 @@ use crate::consul::{self, AgentInfo};
 use crate::directory::{self, Directory, EXTRA_FILE};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Servers};
 use crate::target::{self, Tribune};
-use crate::{TIMEOUT_FLAG, listed};
+use crate::{TIMEOUT_FLAG, listed, shell};
 
 pub const COMMAND: Command = Command {
     name: "migrate back",
     synopsis: "Returns to Consul's servers, with all data written since the move",
     help: "
 Moves the datacenter back to Consul's servers. All client agents must run
-Consul. There are three steps:
+Consul. Writes fail for a short time.
+
+With -in-place or -to-old-servers, the command writes Tribune's data into the
+data directories of Consul's servers, and starts them with their own files.
+
+    $ {program} migrate back -in-place
+    $ {program} migrate back -to-old-servers -tribune-addr=10.0.0.11:8500 \\
+        -http-addr=10.0.0.1:8500
+
+If you have no shell on Consul's servers, or they are gone, go back in three
+steps. This gives Consul's servers another gossip port for good.
 
 1. Run the command with -prepare. It lists the data that Consul cannot store,
    and writes a configuration file for Consul's servers.
 2. Start Consul's servers with the configuration file from step 1. They start
    without data, and do not join the other agents yet.
 3. Run the command without -prepare, and set -http-addr to one of Consul's
-   servers. Writes fail for a short time during this step.
+   servers.
 
 If the command is interrupted, run it again to continue, or add -undo.
 
@@ -70,8 +82,8 @@ If the command is interrupted, run it again to continue, or add -undo.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Continue even if this machine cannot reach Consul's servers on the gossip port that \
-             -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
+            "Continue even if Consul cannot keep some data, or this machine cannot reach the gossip \
+             port that -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
              accepted writes, which are then lost.",
         ),
         Flag::text(
@@ -81,13 +93,21 @@ If the command is interrupted, run it again to continue, or add -undo.
              they are still empty. The default is 8311, or the next higher port if an agent has \
              already used that one.",
         ),
+        direct::IN_PLACE_FLAG,
         Flag::bool(
             "prepare",
             "Only write the configuration file for Consul's servers.",
         ),
+        shell::FLAG,
+        Flag::text(
+            "start-command",
+            "With -in-place or -to-old-servers: shell command that starts $PROGRAM on the server \
+             $NAME at $ADDRESS. The default uses systemd.",
+        ),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
         TIMEOUT_FLAG,
+        direct::OLD_SERVERS_FLAG,
         target::FLAG,
         Flag::bool(
             "undo",
@@ -155,9 +175,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("prepare") && flags.bool("undo") {
         return Err(Failure::with_usage("Give only one of -prepare and -undo"));
     }
+    let directory = Directory::open(flags)?;
+    if direct::is_wanted(flags, &directory)? {
+        return direct::run(console, flags, &directory);
+    }
     let tribune = Tribune::open(console, flags)?;
     let consul = console.client(flags)?;
-    let directory = Directory::open(flags)?;
     let journal = directory.load::<Journal>(JOURNAL)?;
     runtime()?.block_on(async {
         let progress = journal
@@ -262,16 +285,20 @@ fn not_serving(report: &ModeReport) -> String {
 /// Fails if `migrate back` has begun to pause Tribune's writes, and Consul has not taken over yet.
 /// A migration to Tribune would then overwrite Tribune's data with Consul's, which may be older.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
-    match directory
+    let progress = directory
         .load::<Journal>(JOURNAL)?
-        .map(|journal| journal.progress)
-    {
-        None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
-        Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
+        .map(|journal| journal.progress);
+    let has_paused = matches!(
+        progress,
+        Some(Progress::Pausing | Progress::Copied | Progress::Undoing)
+    );
+    if has_paused || direct::is_under_way(directory)? {
+        return Err(Failure::text(
             "A way back is under way. Continue it with `migrate back`, or give it up with \
              `migrate back -undo`",
-        )),
+        ));
     }
+    Ok(())
 }
 
 /// Cleans up after a `migrate back` that handed the datacenter to Consul, but was then interrupted.

@@ -1,11 +1,12 @@
 # shellcheck shell=sh disable=SC2154
 # Lists the data directories of the Consul servers on this machine: those that a process has open,
-# and $hint. Each line has the word "server", a process id, a node id and a path, separated by tabs.
-# The process is Consul, or a Tribune agent that has taken its place.
+# and $hint. Each line has the word "server", a process id, its program, a node id and a path,
+# separated by tabs. The process is Consul, or a Tribune agent that has taken its place.
 
 describe() {
     if [ -e "$2/raft/peers.info" ]; then
-        printf 'server\t%s\t%s\t%s\n' "$1" "$(cat "$2/node-id" 2>/dev/null)" "$2"
+        printf 'server\t%s\t%s\t%s\t%s\n' "$1" "$(readlink "/proc/$1/exe" 2>/dev/null)" \
+            "$(cat "$2/node-id" 2>/dev/null)" "$2"
     fi
 }
 

@@ -16,13 +16,17 @@ use crate::shell::{Shell, ShellError};
 const HEADING: &str = "Tribune has fenced this Consul server.";
 
 /// The data directory of a Consul server, on that server's machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServerDir {
     /// An absolute path.
     pub path: String,
     /// The process that was using the directory when it was found. This is known only on Linux.
     pub pid: Option<i32>,
+    /// The program of that process, or an empty string.
+    pub program: String,
+    /// The server's node id, which is also its id in Raft.
+    pub node_id: String,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -40,13 +44,6 @@ pub(crate) enum FenceError {
     Occupied(String),
 }
 
-/// One line of the output of `find.sh`.
-struct Candidate<'a> {
-    /// Empty if the server gets its id from its configuration.
-    node_id: &'a str,
-    dir: ServerDir,
-}
-
 /// Finds the data directory of the Consul server with this node id. `hint` is the path to try if no
 /// process has the directory open, or an empty string.
 pub(crate) async fn find(
@@ -60,26 +57,30 @@ pub(crate) async fn find(
     choose(&output, node_id).ok_or(FenceError::NotFound)
 }
 
-/// Chooses the directory that has `node_id`, or else the only one that has no node id.
+/// Chooses the directory that has `node_id`, or else the only one that has no node id, as for a
+/// server that gets its id from its configuration.
 fn choose(output: &str, node_id: &str) -> Option<ServerDir> {
-    let mut candidates: Vec<_> = output.lines().filter_map(parse_candidate).collect();
-    if let Some(found) = candidates.iter().find(|found| found.node_id == node_id) {
-        return Some(found.dir.clone());
+    let mut candidates: Vec<_> = output.lines().filter_map(parse_line).collect();
+    if let Some(found) = candidates.iter().find(|dir| dir.node_id == node_id) {
+        return Some(found.clone());
     }
-    candidates.retain(|candidate| candidate.node_id.is_empty());
-    let first = &candidates.first()?.dir;
-    let is_unique = candidates.iter().all(|other| other.dir.path == first.path);
-    is_unique.then(|| first.clone())
+    candidates.retain(|dir| dir.node_id.is_empty());
+    let first = candidates.first()?;
+    let is_unique = candidates.iter().all(|other| other.path == first.path);
+    is_unique.then(|| ServerDir {
+        node_id: node_id.to_owned(),
+        ..first.clone()
+    })
 }
 
-fn parse_candidate(line: &str) -> Option<Candidate<'_>> {
-    let mut fields = line.strip_prefix("server\t")?.splitn(3, '\t');
-    let pid = fields.next()?.parse().ok();
-    let node_id = fields.next()?.trim();
-    let path = fields.next()?.to_owned();
-    Some(Candidate {
-        node_id,
-        dir: ServerDir { path, pid },
+/// Parses one line of the output of `find.sh`.
+fn parse_line(line: &str) -> Option<ServerDir> {
+    let mut fields = line.strip_prefix("server\t")?.splitn(4, '\t');
+    Some(ServerDir {
+        pid: fields.next()?.parse().ok(),
+        program: fields.next()?.trim_end_matches(" (deleted)").to_owned(),
+        node_id: fields.next()?.trim().to_owned(),
+        path: fields.next()?.to_owned(),
     })
 }
 
@@ -129,11 +130,7 @@ pub(crate) async fn remove(
     dir: &ServerDir,
     move_id: &str,
 ) -> Result<(), FenceError> {
-    remove_if_marked(shell, dir, &mark(move_id)).await
-}
-
-async fn remove_if_marked(shell: &Shell, dir: &ServerDir, mark: &str) -> Result<(), FenceError> {
-    let variables = [("file", &*dir.fence_file()), ("mark", mark)];
+    let variables = [("file", &*dir.fence_file()), ("mark", &*mark(move_id))];
     shell.run(&variables, include_str!("remove.sh")).await?;
     Ok(())
 }
@@ -209,7 +206,10 @@ mod tests {
     #[tokio::test]
     async fn a_file_for_a_recovery_is_left_alone() {
         let (_dir, path) = server_dir("recovering");
-        let dir = ServerDir { path, pid: None };
+        let dir = ServerDir {
+            path,
+            ..ServerDir::default()
+        };
         fs::write(dir.fence_file(), "[]").unwrap();
         let placed = place(&shell(), &dir, "first").await;
         assert!(matches!(placed, Err(FenceError::Occupied(_))), "{placed:?}");
@@ -220,10 +220,13 @@ mod tests {
     #[test]
     fn the_node_id_decides_between_several_servers() {
         let path = |output, node_id| choose(output, node_id).map(|dir| dir.path);
-        let output = "Welcome\nserver\t1\ta\t/a\nserver\t2\tb\t/b\nserver\t3\t\t/c\n";
+        let output = "Welcome\nserver\t1\tconsul\ta\t/a\nserver\t2\tconsul\tb\t/b\nserver\t3\tconsul\t\t/c\n";
         assert_eq!(path(output, "b").unwrap(), "/b");
         assert_eq!(path(output, "c").unwrap(), "/c");
-        assert_eq!(path("server\t1\ta\t/a\n", "b"), None);
-        assert_eq!(path("server\t1\t\t/a\nserver\t2\t\t/b\n", "b"), None);
+        assert_eq!(path("server\t1\tconsul\ta\t/a\n", "b"), None);
+        assert_eq!(
+            path("server\t1\tconsul\t\t/a\nserver\t2\tconsul\t\t/b\n", "b"),
+            None
+        );
     }
 }

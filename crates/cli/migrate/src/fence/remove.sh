@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
-# Deletes $file if it contains $mark, or is empty because writing it was interrupted.
+# Deletes $file if it contains $mark.
 set -e
 ls "$(dirname "$file")" >/dev/null
-if [ -e "$file" ] && { [ ! -s "$file" ] || grep -qF -- "$mark" "$file"; }; then
+if [ -e "$file" ] && grep -qF -- "$mark" "$file"; then
     rm "$file"
 fi

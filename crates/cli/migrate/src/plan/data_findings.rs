@@ -63,7 +63,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
 }
 
 /// Reports the problems that a write outage of length `gap` would cause.
-pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
+pub(crate) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     if gap > GAP_MAX {
         found.push(Finding::change(format!(
@@ -91,7 +91,7 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
 }
 
 /// Reports the data and the tokens that Tribune would treat differently than Consul does.
-pub(super) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
+pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     // The new servers get the settings of Consul's servers, and not those of a client agent.
     let server = survey
         .leader

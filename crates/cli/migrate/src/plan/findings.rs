@@ -8,8 +8,7 @@
 
 use tribune_sorted::{SortedMap, SortedSet};
 
-pub(super) use super::data_findings::of_gap;
-pub(crate) use super::data_findings::of_restore;
+pub(crate) use super::data_findings::{of_data, of_gap, of_restore};
 use super::old_config::OldConfig;
 use super::survey::Survey;
 use super::usage::Usage;
@@ -60,21 +59,28 @@ impl Finding {
     }
 }
 
+/// Returns the findings for a move to new machines.
 pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
+    let mut found = of_datacenter(survey);
+    found.extend(of_voters(survey));
+    match &survey.leader {
+        Ok(leader) => found.push(of_shutdown(&leader.info)),
+        Err(error) => found.push(Finding::change(format!("{error}."))),
+    }
+    found
+}
+
+/// Returns the findings for any move.
+pub(crate) fn of_datacenter(survey: &Survey) -> Vec<Finding> {
     let mut found = of_versions(survey);
     found.extend(of_streaming(survey));
     found.extend(of_missing_features(survey));
     found.extend(of_tribune_clusters(survey));
     found.extend(of_federation(survey));
-    found.extend(of_voters(survey));
     if !survey.is_healthy {
         found.push(Finding::change(
             "Autopilot does not report all servers healthy. Repair or remove the others first.",
         ));
-    }
-    match &survey.leader {
-        Ok(leader) => found.push(of_shutdown(&leader.info)),
-        Err(error) => found.push(Finding::change(format!("{error}."))),
     }
     let token_expires = survey
         .token
@@ -119,7 +125,7 @@ fn of_voters(survey: &Survey) -> Option<Finding> {
          list-peers` shows the others as voters."
     } else {
         "Consul has a single server, which accepts writes until it stops, so no snapshot of \
-         it is final. Add a second server first."
+         it is final. Move it with -in-place, or add a second server first."
     }))
 }
 
@@ -222,26 +228,22 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
     found
 }
 
-/// Reports the data in Consul's snapshot that the operator must look at before migrating to
-/// Tribune.
-pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
-    let mut found = super::data_findings::of_data(usage, survey);
-    // The migration stops Consul's servers, so anything registered on their nodes, such as a
-    // service, will be lost.
+/// Reports the services and sessions that a move to new machines would end with Consul's servers.
+pub(crate) fn of_server_nodes(usage: &Usage, survey: &Survey) -> Option<Finding> {
     let mut on_servers = SortedSet::new();
     for server in &survey.raft.servers {
         if let Some(of_node) = usage.by_node.get(&server.node) {
             on_servers.extend(of_node);
         }
     }
-    if !on_servers.is_empty() {
-        found.push(Finding::change(format!(
-            "These end with Consul's servers, on whose nodes they are: {}. Move them to client \
-             agents first.",
-            listed(on_servers)
-        )));
+    if on_servers.is_empty() {
+        return None;
     }
-    found
+    Some(Finding::change(format!(
+        "These end with Consul's servers, on whose nodes they are: {}. Move them to client \
+         agents first, or move the servers with -in-place.",
+        listed(on_servers)
+    )))
 }
 
 /// Formats the findings as lists, with one heading for each severity.

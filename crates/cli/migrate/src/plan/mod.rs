@@ -34,7 +34,7 @@ use self::rehearsal::Rehearsal;
 use self::survey::Survey;
 use crate::directory::{self, Directory};
 use crate::servers::{self, Routes};
-use crate::{listed, seconds, security};
+use crate::{in_place, listed, seconds, security, shell};
 
 pub const COMMAND: Command = Command {
     name: "migrate plan",
@@ -46,9 +46,11 @@ settings in those files with the running servers. It restores Consul's
 snapshot into a temporary server on this machine, and predicts how long writes
 will fail. It changes nothing in Consul. The token must be a management token.
 
-With -server, it also writes a configuration file for each new server. The
-command exits with 2 if something must change before the move.
+With -in-place, it also rehearses on each server. With -server, it writes a
+configuration file for each new server instead. The command exits with 2 if
+something must change before the move.
 
+    $ {program} migrate plan -in-place
     $ {program} migrate plan -consul-config=/etc/consul.d \\
         -server=t1=10.0.0.11 -server=t2=10.0.0.12 -server=t3=10.0.0.13
 ",
@@ -66,11 +68,21 @@ command exits with 2 if something must change before the move.
             "force",
             "Overwrite existing files, and write the files even if security settings differ.",
         ),
+        in_place::FLAG,
         Flag::map(
             "server",
             "NAME=IP: the node name and address of a new server. Repeat it for each server.",
         ),
         servers::ADDRESS_FLAG,
+        shell::FLAG,
+        Flag::text(
+            "start-command",
+            "With -in-place: the value that `migrate run` will get.",
+        ),
+        Flag::text(
+            "stop-command",
+            "With -in-place: the value that `migrate run` will get.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -81,6 +93,10 @@ const MUST_CHANGE: u8 = 2;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
+    if flags.bool("in-place") {
+        let directory = Directory::open(flags)?;
+        return runtime()?.block_on(in_place::plan(console, flags, &directory));
+    }
     let new_servers = new_servers(flags)?;
     let old = match flags.list("consul-config") {
         [] if new_servers.is_empty() => None,
@@ -123,6 +139,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             all_findings.extend(findings::of_restore(&rehearsal.report));
             all_findings.extend(findings::of_gap(&rehearsal.usage, rehearsal.gap()));
             all_findings.extend(findings::of_data(&rehearsal.usage, &survey));
+            all_findings.extend(findings::of_server_nodes(&rehearsal.usage, &survey));
             has_invalid_keys = !rehearsal.usage.invalid_keys.is_empty();
         }
         Err(failure) => all_findings.push(Finding::change(failure.text.unwrap_or_default())),
@@ -229,7 +246,7 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
     Ok(servers)
 }
 
-fn show_datacenter(console: &mut Console, survey: &Survey) {
+pub(crate) fn show_datacenter(console: &mut Console, survey: &Survey) {
     let datacenter = &survey.entry.config.datacenter;
     let server_count = survey.raft.servers.len();
     let client_count = survey.clients().count();
@@ -238,7 +255,7 @@ fn show_datacenter(console: &mut Console, survey: &Survey) {
     ));
 }
 
-fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
+pub(crate) fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
     let restored = rehearsal
         .report
         .taken
@@ -263,7 +280,7 @@ fn blocks_move(finding: &Finding) -> bool {
 
 /// Prints the problems and notes that `migrate plan` has collected, and says whether the datacenter
 /// is ready to migrate to Tribune.
-fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
+pub(crate) fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
     console.print(&findings::text(all_findings));
     if all_findings.iter().any(blocks_move) {
         console.print("\nThis datacenter cannot move yet.\n");

@@ -6,7 +6,6 @@
 
 use std::fs::File;
 use std::io::{self, Cursor};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -26,6 +25,7 @@ use super::usage::Usage;
 use crate::consul;
 use crate::directory::Directory;
 use crate::servers::POLL_INTERVAL;
+use crate::temporary_server::TemporaryServer;
 
 /// An estimate of how long writes fail during a migration, not counting the time to save and
 /// restore the snapshot. It covers stopping Consul's last follower and its leader, and telling the
@@ -36,7 +36,7 @@ const START_TIME_MAX: Duration = Duration::from_secs(60);
 const LOG: &str = "log";
 
 /// What a trial restore of Consul's snapshot has shown.
-pub(super) struct Rehearsal {
+pub(crate) struct Rehearsal {
     pub report: RestoreReport,
     pub usage: Usage,
     pub save_time: Duration,
@@ -51,7 +51,7 @@ impl Rehearsal {
 }
 
 /// Saves a snapshot from the Consul server `source`, and restores it into a temporary server.
-pub(super) async fn rehearse(
+pub(crate) async fn rehearse(
     source: &Client,
     directory: &Directory,
     datacenter: &str,
@@ -159,45 +159,6 @@ async fn restore_into(
     Ok((report, began.elapsed()))
 }
 
-/// A server process that is killed when this value is dropped, or when our own process dies.
-struct TemporaryServer {
-    process: Child,
-    /// A shell that kills the server if our process dies. `None` on a machine without a shell.
-    watchdog: Option<Child>,
-}
-
-impl TemporaryServer {
-    /// Starts the watchdog, which kills `process` and deletes `temp_dir` when its standard input
-    /// closes, as happens when our process dies. It has its own process group, so that it survives
-    /// if ours is killed.
-    fn watch(process: Child, temp_dir: &Path) -> TemporaryServer {
-        const SCRIPT: &str = r#"read -r _; kill -9 "$1"; sleep 1; rm -rf -- "$2""#;
-        let mut command = Command::new("/bin/sh");
-        command
-            .args(["-c", SCRIPT, "sh", &process.id().to_string()])
-            .arg(temp_dir)
-            .process_group(0);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        TemporaryServer {
-            process,
-            watchdog: command.spawn().ok(),
-        }
-    }
-}
-
-impl Drop for TemporaryServer {
-    fn drop(&mut self) {
-        for child in self.watchdog.iter_mut().chain([&mut self.process]) {
-            // Errors are ignored, because the process may have exited already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 /// Runs this program as a single server with its data in `temp_dir`. Returns the server, and a
 /// client that has its management token.
 fn start_server(
@@ -273,16 +234,5 @@ mod tests {
         let server = client(agent(json!({ "/v1/snapshot": 400 })));
         let error = restore_into(&server, Bytes::new()).await.unwrap_err();
         assert!(matches!(error, RehearsalError::Restore(_)), "{error}");
-    }
-
-    #[test]
-    fn the_server_and_its_data_go_when_the_command_dies() {
-        let folder = tempfile::tempdir().unwrap();
-        let process = Command::new("sleep").arg("60").spawn().unwrap();
-        let mut server = TemporaryServer::watch(process, folder.path());
-        // `wait` closes the watchdog's input, as the end of this process would.
-        server.watchdog.as_mut().unwrap().wait().unwrap();
-        assert!(!server.process.wait().unwrap().success());
-        assert!(!folder.path().exists());
     }
 }

@@ -88,7 +88,7 @@ enum RequestError {
 ///
 /// `alive_before` names the client agents that were alive before the migration began to stop
 /// Consul's servers. `entry` is the client for the agent at `-http-addr`.
-pub(super) async fn verify(
+pub(crate) async fn verify(
     console: &mut Console,
     flags: &Parsed,
     tribune: &Tribune,

@@ -200,7 +200,9 @@ impl Checks<'_> {
         archive: Bytes,
         survey: &Survey,
     ) -> Result<Vec<Finding>, Failure> {
-        let mut found = findings::of_data(&Usage::read(&archive)?, survey);
+        let usage = Usage::read(&archive)?;
+        let mut found = findings::of_data(&usage, survey);
+        found.extend(findings::of_server_nodes(&usage, survey));
         // Test Consul's snapshot in two ways. A dry run of the restore on Tribune's servers reports
         // problems such as records that would be left out, but loads no data. A real restore into a
         // temporary server then shows that the data loads.

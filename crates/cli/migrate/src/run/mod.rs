@@ -10,7 +10,7 @@
 //! that it had when the move began, so a difference shows that the mode has changed since.
 
 mod agents;
-mod arrival;
+pub(crate) mod arrival;
 mod checks;
 mod decision;
 mod driver;
@@ -48,30 +48,30 @@ use self::undo::Undo;
 use crate::directory::{self, Directory};
 use crate::servers::{self, Liveness, Routes, Servers};
 use crate::target::{self, Tribune};
-use crate::{TIMEOUT_FLAG, interruptible, listed, shell};
+use crate::{TIMEOUT_FLAG, in_place, interruptible, listed, shell};
 
 pub const COMMAND: Command = Command {
     name: "migrate run",
     synopsis: "Replaces Consul's servers with Tribune's",
     help: "
-Stops Consul's servers one by one, copies their data to Tribune's servers, and
-switches the agents over to those. Each step is verified before the next one
-begins. Writes fail for a short time during the switch.
+Moves the data of Consul's servers to Tribune's, and switches the agents over.
+Writes fail for a short time. The token must be a management token.
 
--http-addr can name any Consul agent, but the HTTP API of Consul's leader must
-be reachable too. The token must be a management token.
+With -in-place, Tribune replaces Consul on each server's own machine, and
+starts with the same files. Otherwise, -tribune-addr names one of the new
+servers, and the HTTP API of Consul's leader must be reachable.
 
-Before it stops a server, the command compares the security settings of both
-clusters, tests that the agents can reach the new servers, and rehearses the
-restore. The move is complete once each of Consul's client agents has made a
-successful request to the new servers.
-
-The command also fences Consul's servers: it puts a file into each one's data
-directory that keeps it from starting again. That needs a root shell there.
+Before it stops a server, the command compares the security settings, and
+rehearses the restore. It also fences Consul's servers: it puts a file into
+each one's data directory that keeps it from starting again. That needs a root
+shell there. The move is complete once each of Consul's client agents has made
+a successful request to Tribune's servers.
 
 If the command is interrupted, run it again to continue, or add -undo. With
--start-command, a move that fails before the switch is undone automatically.
+-in-place or -start-command, a move that fails before the switch is undone
+automatically.
 
+    $ {program} migrate run -in-place
     $ {program} migrate run -tribune-addr=10.0.0.11:8500 \\
         -stop-command='ssh \"$ADDRESS\" systemctl disable --now consul'
 ",
@@ -82,12 +82,13 @@ If the command is interrupted, run it again to continue, or add -undo. With
             "force",
             "Start the move even if the checks list something to change first.",
         ),
+        in_place::FLAG,
         servers::ADDRESS_FLAG,
         shell::FLAG,
         Flag::text(
             "start-command",
-            "Shell command that starts the Consul server $NAME at $ADDRESS, for -undo. With this \
-             flag, a move that fails before the switch is undone automatically.",
+            "Shell command that starts $PROGRAM on the server $NAME at $ADDRESS. With -in-place, the \
+             default uses systemd. Otherwise, it starts Consul in order to undo a move.",
         ),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
@@ -109,7 +110,6 @@ If the command is interrupted, run it again to continue, or add -undo. With
 };
 
 /// The fences that the last migration to Tribune has placed on Consul's servers, if any.
-#[expect(dead_code, reason = "`migrate back` does not remove fences yet")]
 pub(crate) fn fences(directory: &Directory) -> Result<Option<Fences>, Failure> {
     let journal = directory.load::<Journal>(JOURNAL)?;
     Ok(journal
@@ -164,9 +164,12 @@ pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
+    let directory = Directory::open(flags)?;
+    if flags.bool("in-place") || in_place::is_under_way(&directory)? {
+        return in_place::run(console, flags, &directory);
+    }
     let tribune = Tribune::open(console, flags)?;
     let routes = Routes::new(console.client(flags)?, flags);
-    let directory = Directory::open(flags)?;
     let journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     let consul_agent = routes.entry.clone();
     let undo = Undo {

@@ -1,0 +1,152 @@
+//! Finds the Consul servers to go back to, and checks that Tribune is ready to hand over to them.
+
+use tribune_api::operator::mode::Mode;
+use tribune_api::operator::{RaftConfiguration, RaftServer};
+use tribune_cli_base::{Failure, failed};
+use tribune_config::in_place::{ConsulProgram, Handover, LogStore};
+use tribune_ordering::Order as _;
+
+use super::{Journal, Server, Stage};
+use crate::consul::{self, AgentInfo};
+use crate::directory::Directory;
+use crate::fence;
+use crate::join::try_join_all;
+use crate::machine::connection::Machine;
+use crate::shell::Shells;
+use crate::target::Tribune;
+
+/// Returns the journal of a new rollback.
+pub(super) async fn find(
+    directory: &Directory,
+    tribune: &Tribune,
+    shells: &Shells,
+    is_in_place: bool,
+) -> Result<Journal, Failure> {
+    let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
+    let report = tribune.report().await.map_err(|failure| {
+        if !is_in_place {
+            return failure;
+        }
+        let reason = failure.text.unwrap_or_default();
+        Failure::text(format!(
+            "-http-addr must name a server that runs Tribune. If it runs Consul, there is nothing \
+             to do ({reason})"
+        ))
+    })?;
+    if !report.has_leader {
+        return Err(Failure::text(
+            "Tribune has no leader. Start all of its servers",
+        ));
+    }
+    if report.mode != Mode::Serving {
+        return Err(Failure::text(
+            "Tribune does not accept writes, as during another move or rollback. Continue or undo \
+             that in the directory in which it was started",
+        ));
+    }
+    crate::back::refuse_tribune_clients(tribune, &report).await?;
+    tribune.refuse_other_clusters().await?;
+
+    let (move_id, mut servers) = if is_in_place {
+        replaced_servers(tribune, shells).await?
+    } else {
+        old_servers(directory, &info)?
+    };
+    servers.order_by(|one, other| one.name.cmp(&other.name));
+    Ok(Journal {
+        move_id,
+        id: uuid::Uuid::new_v4().to_string(),
+        is_in_place,
+        stage: Stage::Rehearsing,
+        servers,
+    })
+}
+
+/// Returns the Consul servers whose places Tribune's servers have taken, and the id of that move.
+async fn replaced_servers(
+    tribune: &Tribune,
+    shells: &Shells,
+) -> Result<(String, Vec<Server>), Failure> {
+    let raft: RaftConfiguration =
+        consul::read(&tribune.client, "/v1/operator/raft/configuration").await?;
+    let searches = raft
+        .servers
+        .iter()
+        .map(|server| replaced_server(server, shells));
+    let (handovers, servers): (Vec<_>, Vec<_>) = try_join_all(searches).await?.into_iter().unzip();
+    let first = handovers.into_iter().next();
+    let move_id = first
+        .ok_or_else(|| Failure::text("Tribune lists no servers"))?
+        .move_id;
+    Ok((move_id, servers))
+}
+
+async fn replaced_server(
+    server: &RaftServer,
+    shells: &Shells,
+) -> Result<(Handover, Server), Failure> {
+    let name = &server.node;
+    let address: std::net::SocketAddr = server
+        .address
+        .parse()
+        .map_err(failed(format!("{name} has an invalid address")))?;
+    let not_replaced = |reason: &dyn std::fmt::Display| {
+        Failure::text(format!(
+            "Cannot find the Consul server that {name} has replaced: {reason}. Every server must \
+             be running, and must have moved in place"
+        ))
+    };
+    let shell = shells.on(name, address.ip());
+    let no_hint = "";
+    let found = fence::find(&shell, &server.id, no_hint).await;
+    let dir = found.map_err(|error| not_replaced(&error))?;
+    let status = Machine::new(shell, &dir.path).status().await?;
+    let handover = status
+        .handover
+        .ok_or_else(|| not_replaced(&"its data directory has no record of a move"))?;
+    let server = Server {
+        name: name.clone(),
+        address,
+        dir,
+        consul: handover.consul.clone(),
+    };
+    Ok((handover, server))
+}
+
+/// Returns the Consul servers that `migrate run` has fenced, and the id of that move.
+fn old_servers(
+    directory: &Directory,
+    tribune: &AgentInfo,
+) -> Result<(String, Vec<Server>), Failure> {
+    let not_fenced = || {
+        Failure::text(
+            "This directory has no move that has fenced all of Consul's servers. Name the \
+             directory of the move with -dir, or go back with -prepare",
+        )
+    };
+    let mut fences = crate::run::fences(directory)?.ok_or_else(not_fenced)?;
+    let mut servers = Vec::new();
+    for (name, address) in crate::run::old_servers(directory)? {
+        let dir = fences.dirs.remove(&name).ok_or_else(not_fenced)?;
+        let program = if dir.program.is_empty() {
+            "consul"
+        } else {
+            &dir.program
+        };
+        let consul = ConsulProgram {
+            path: program.into(),
+            // Tribune does not read these files, so they need no new check.
+            config_paths: Vec::new(),
+            datacenter: tribune.config.datacenter.clone(),
+            // The server returns without a log, so either format would do.
+            log_store: LogStore::BoltDb,
+        };
+        servers.push(Server {
+            name,
+            address,
+            dir,
+            consul,
+        });
+    }
+    Ok((fences.move_id, servers))
+}

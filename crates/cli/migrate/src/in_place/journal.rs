@@ -1,0 +1,50 @@
+//! What a move in place keeps in its directory, so that it can continue after it was killed.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use tribune_config::in_place::ConsulProgram;
+
+use crate::fence::ServerDir;
+
+pub(super) const JOURNAL: &str = "in-place.journal";
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Journal {
+    pub move_id: String,
+    pub stage: Stage,
+    /// All of Consul's servers, sorted by name.
+    pub servers: Vec<Server>,
+    /// The client agents that were alive before the move.
+    pub agents: Vec<String>,
+    /// An index that Consul's log had passed before the pause.
+    pub passed_index: u64,
+    pub has_invalid_keys: bool,
+    /// When the pause began.
+    pub paused_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Server {
+    pub name: String,
+    /// The address of its Raft port.
+    pub address: SocketAddr,
+    pub dir: ServerDir,
+    pub consul: ConsulProgram,
+}
+
+/// How far a move has come. Each stage is saved before its first step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Consul still serves, but may be fenced.
+    Preparing,
+    /// Consul's servers may have been stopped.
+    Paused,
+    /// Tribune may have been told to accept writes, so the move cannot be undone any more.
+    Switching,
+    Complete,
+    /// Some servers may have returned to Consul, so the move cannot be continued any more.
+    Undoing,
+}

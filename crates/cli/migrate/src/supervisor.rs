@@ -1,0 +1,165 @@
+//! Has a server's supervisor start or stop Consul or Tribune: systemd by default, or any other
+//! through the operator's `-start-command` and `-stop-command`.
+//!
+//! Invariant: safety never depends on these commands. The fence and the handover decide which
+//! program can run, whatever a supervisor does.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+use tribune_cli_base::{Failure, Parsed, failed};
+
+use crate::shell::Shell;
+
+/// How long a stop command is waited for. Its process has been killed before, so it should be quick.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+// A unit that systemd has restarted too often refuses to start until its failure is reset.
+const SYSTEMD_START: &str = r#"systemctl reset-failed "$unit" 2>/dev/null
+systemctl enable --now --no-block "$unit""#;
+const SYSTEMD_STOP: &str = r#"systemctl disable --now "$unit""#;
+const SYSTEMD_CHECK: &str = r#"systemctl cat "$unit" >/dev/null"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Program {
+    Consul,
+    Tribune,
+}
+
+pub(crate) struct Supervisor {
+    start_command: Option<String>,
+    stop_command: Option<String>,
+    /// The start commands that may still be running. One may wait until its agent is ready, which
+    /// depends on later steps of the move.
+    starts: RefCell<Vec<Start>>,
+}
+
+struct Start {
+    server: String,
+    command: Child,
+}
+
+impl Program {
+    /// The name of the program's systemd unit, and the value of `$PROGRAM`.
+    fn name(self) -> &'static str {
+        match self {
+            Program::Consul => "consul",
+            Program::Tribune => "tribune",
+        }
+    }
+}
+
+impl fmt::Display for Program {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{self:?}")
+    }
+}
+
+impl Supervisor {
+    pub fn new(flags: &Parsed) -> Supervisor {
+        Supervisor {
+            start_command: flags.given("start-command").map(str::to_owned),
+            stop_command: flags.given("stop-command").map(str::to_owned),
+            starts: RefCell::default(),
+        }
+    }
+
+    /// Fails if systemd is needed for `program`, and has no unit for it.
+    pub async fn check(&self, shell: &Shell, program: Program) -> Result<(), Failure> {
+        if self.start_command.is_some() && self.stop_command.is_some() {
+            return Ok(());
+        }
+        let unit = program.name();
+        let checked = shell.run(&[("unit", unit)], SYSTEMD_CHECK).await;
+        checked.map(drop).map_err(|error| {
+            Failure::text(format!(
+                "systemd on {} has no unit {unit} ({error}). Create it, or give both \
+                 -start-command and -stop-command",
+                shell.server
+            ))
+        })
+    }
+
+    /// Requests a start, and does not wait for the agent. See [`Supervisor::failed_start`].
+    pub async fn start(&self, shell: &Shell, program: Program) -> Result<(), Failure> {
+        let context = format!("Cannot start {program} on {}", shell.server);
+        let Some(script) = &self.start_command else {
+            let started = shell.run(&[("unit", program.name())], SYSTEMD_START).await;
+            return started.map(drop).map_err(failed(context));
+        };
+        let command = spawn(script, shell, program).map_err(failed(context))?;
+        let server = shell.server.clone();
+        self.starts.borrow_mut().push(Start { server, command });
+        Ok(())
+    }
+
+    /// Completes if one of the operator's start commands fails.
+    pub async fn failed_start(&self) -> Failure {
+        loop {
+            if let Some(failure) = self.take_failed_start() {
+                return failure;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn take_failed_start(&self) -> Option<Failure> {
+        let mut starts = self.starts.borrow_mut();
+        let (position, status) = starts
+            .iter_mut()
+            .enumerate()
+            .find_map(|(position, start)| {
+                let status = start.command.try_wait().ok()??;
+                (!status.success()).then_some((position, status))
+            })?;
+        let server = starts.remove(position).server;
+        let text = format!("The start command for {server} failed ({status})");
+        Some(Failure::text(text))
+    }
+
+    /// Tells the supervisor not to run `program` again, also after a reboot.
+    pub async fn stop(&self, shell: &Shell, program: Program) -> Result<(), Failure> {
+        // A start command that is still waiting for the stopped agent may fail, which is expected.
+        self.starts
+            .borrow_mut()
+            .retain(|start| start.server != shell.server);
+        let stopped = async {
+            let Some(script) = &self.stop_command else {
+                let stopped = shell.run(&[("unit", program.name())], SYSTEMD_STOP).await;
+                return stopped.map(drop).map_err(|error| error.to_string());
+            };
+            let mut command = spawn(script, shell, program).map_err(|error| error.to_string())?;
+            match command.wait().await {
+                Ok(status) if status.success() => Ok(()),
+                Ok(status) => Err(status.to_string()),
+                Err(error) => Err(error.to_string()),
+            }
+        };
+        let late = |_| Err("it takes too long".to_owned());
+        let result = timeout(STOP_TIME_MAX, stopped).await.unwrap_or_else(late);
+        result.map_err(|reason| {
+            Failure::text(format!(
+                "The command that stops {program} on {} has failed ({reason}). Make sure yourself \
+                 that its supervisor does not keep restarting it",
+                shell.server
+            ))
+        })
+    }
+}
+
+fn spawn(script: &str, shell: &Shell, program: Program) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", script])
+        .env("NAME", &shell.server)
+        .env("ADDRESS", shell.address.to_string())
+        .env("PROGRAM", program.name())
+        .stdin(Stdio::null())
+        .stdout(io::stderr())
+        .spawn()
+}
