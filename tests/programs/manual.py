@@ -1,6 +1,7 @@
 """Takes files and commands from the user guide, so that the suites test what it says."""
 
 import re
+import textwrap
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -16,9 +17,9 @@ class Page:
 
     def block(self, name: str) -> str:
         """Returns the code block whose opening fence ends with `name`."""
-        pattern = rf"^```[^\n]* {re.escape(name)}\n(.*?)^```$"
+        pattern = rf"^ *```[^\n]* {re.escape(name)}\n(.*?)^ *```$"
         (text,) = re.findall(pattern, self.text, re.MULTILINE | re.DOTALL)
-        return text
+        return textwrap.dedent(text)
 
     def run(self, name: str, sandbox: Sandbox, env: Mapping[str, str]) -> str:
         """Runs a block of commands, after writing the files that it names as `@FILE`."""

@@ -18,7 +18,9 @@ from node import Node, Program
 from harness import DEADLINE_SECONDS, Process, eventually, free_port, tribune_binary
 from manual import Page
 
-PAGE = Page("migration/README.md")
+OVERVIEW = Page("migration/README.md")
+PAGE = Page("migration/new-machines.md")
+EMPTY_SERVERS = Page("migration/empty-servers.md")
 
 
 class Migration:
@@ -57,7 +59,7 @@ class Migration:
 
     def start_empty_consul_servers(self) -> None:
         """Runs `back -prepare`, and starts the old servers with the file that it writes."""
-        self.finish(PAGE.block("prepare"))
+        self.finish(EMPTY_SERVERS.block("prepare"))
         settings = json.loads((self._files / "zz-back.json").read_text())
         attempt = next(self._attempts)
         for server in self.consul_servers:
@@ -69,15 +71,22 @@ class Migration:
         eventually(lambda: len(api.get("/v1/status/peers")) == 3, "Consul's servers to vote")
 
     def go_back(self) -> None:
-        self.finish(PAGE.block("back"))
+        self.finish(EMPTY_SERVERS.block("back"))
         self.fleet.servers = self.consul_servers
         self.wait_for_consul()
 
+    def go_back_to_old_servers(self, flags: str = "") -> None:
+        self.finish(f"{PAGE.block('to-old-servers').rstrip()} {flags}")
+        self.fleet.servers = self.consul_servers
+        self._wait_for_consul()
+
     def undo_way_back(self) -> None:
-        self.finish(PAGE.block("back").rstrip() + f" -undo -stop-command='{_STOP_COMMAND}'")
+        self.finish(
+            EMPTY_SERVERS.block("back").rstrip() + f" -undo -stop-command='{_STOP_COMMAND}'"
+        )
 
     def remaining_consul_agents(self) -> set[str]:
-        status = json.loads(self.finish(PAGE.block("status").rstrip() + " -format=json"))
+        status = json.loads(self.finish(OVERVIEW.block("status").rstrip() + " -format=json"))
         return {agent["Name"] for agent in status["ConsulClients"]}
 
     def wait_for_consul(self) -> None:
@@ -153,6 +162,7 @@ class Migration:
         port = free_port()
         ssh = self._sandbox.write("bin/ssh", _SSH.format(port=port))
         ssh.chmod(0o755)
+        self._sandbox.write("bin/systemctl", _SYSTEMCTL).chmod(0o755)
         ssh.with_name("tribune").symlink_to(tribune_binary())
         server = self._sandbox.enter_context(_ServiceManager(port, self.consul_servers))
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
@@ -183,7 +193,9 @@ class _Systemctl(socketserver.StreamRequestHandler):
         match self.rfile.readline().decode().split():
             case [host, "systemctl", "disable", "--now", "consul"]:
                 self.server.nodes[host].process.stop()
-            case [host, "systemctl", "enable", "--now", "consul"]:
+            case [_, "systemctl", "cat" | "reset-failed", "consul"]:
+                pass
+            case [host, "systemctl", "enable", "--now", *_, "consul"]:
                 if not self.server.nodes[host].is_running():
                     self.server.nodes[host].start()
             case _:
@@ -193,5 +205,9 @@ class _Systemctl(socketserver.StreamRequestHandler):
 
 _SSH = """#!/bin/bash
 exec 3<>/dev/tcp/127.0.0.1/{port} && echo "$*" >&3 && read -r _ <&3
+"""
+# All servers share this machine, so `$ADDRESS` says which one a local shell stands for.
+_SYSTEMCTL = """#!/bin/sh
+exec ssh "$ADDRESS" systemctl "$@"
 """
 _STOP_COMMAND = 'ssh "$ADDRESS" systemctl disable --now consul'

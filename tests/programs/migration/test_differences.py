@@ -13,7 +13,7 @@ from fleet import running_fleet
 from node import Program
 
 from harness import Api, ApiError, Sandbox
-from migration import PAGE, Migration
+from migration import EMPTY_SERVERS, PAGE, Migration
 
 MUST_CHANGE = 2
 EXTERNAL = {"Node": "external", "Address": "10.9.9.9"}
@@ -51,7 +51,7 @@ def last_words(migration: Migration) -> str:
     """Rolls back to Consul, and returns the output."""
     register(migration.tribune_servers[0].api, "newer", **NEWER_FIELDS)
     migration.start_empty_consul_servers()
-    output = migration.finish(PAGE.block("back"))
+    output = migration.finish(EMPTY_SERVERS.block("back"))
     migration.fleet.servers = migration.consul_servers
     return one_line(output)
 

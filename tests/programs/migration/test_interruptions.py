@@ -10,7 +10,7 @@ from node import Node
 from probes import Writer
 
 from harness import eventually
-from migration import PAGE, Migration
+from migration import EMPTY_SERVERS, PAGE, Migration
 
 RUN_STEPS = [
     "Checking",
@@ -105,7 +105,7 @@ def test_a_killed_way_back_can_be_undone(migration: Migration, witness: Witness,
     migration.start_empty_consul_servers()
     # The join follows the withdrawal within milliseconds, and would rule out an undo.
     with migration.firewall("ipproto", "tcp", "dport", "8301"):
-        migration.kill_at(PAGE.block("back"), step)
+        migration.kill_at(EMPTY_SERVERS.block("back"), step)
     witness.verify_one_cluster_at_most()
     migration.undo_way_back()
     witness.verify_one_cluster_at_most()
@@ -114,7 +114,7 @@ def test_a_killed_way_back_can_be_undone(migration: Migration, witness: Witness,
 
 def test_the_way_back_continues_after_each_kill(migration: Migration, witness: Witness) -> None:
     migration.start_empty_consul_servers()
-    kill_at_each(migration, witness, PAGE.block("back"), BACK_STEPS)
+    kill_at_each(migration, witness, EMPTY_SERVERS.block("back"), BACK_STEPS)
     migration.go_back()
     witness.verify_nothing_is_lost()
 

@@ -12,7 +12,7 @@ from fleet import leader, running_fleet
 from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Sandbox, eventually
-from migration import PAGE, Migration
+from migration import EMPTY_SERVERS, PAGE, Migration
 
 FAILED = 4
 
@@ -56,7 +56,7 @@ def test_a_retry_join_that_leads_outside_is_refused(migration: Migration) -> Non
     outside = f"{migration.fleet.new_node(Program.CONSUL, 'absent').host}:8301"
     migration.consul_servers[0].configure("join.json", {"retry_join": [outside]})
     migration.start_empty_consul_servers()
-    assert f"names {outside}" in migration.refusal(PAGE.block("back"))
+    assert f"names {outside}" in migration.refusal(EMPTY_SERVERS.block("back"))
     migration.consul_servers[0].configure("join.json", {})
 
 
@@ -80,7 +80,7 @@ def test_an_interrupted_undo_ends_its_stop_commands(migration: Migration) -> Non
     lock = migration.fleet.sandbox.directory / "stop.lock"
     # The command interrupts the undo and then hangs. It holds the lock as long as its child runs.
     hanging = f"exec 9>{lock}; flock -s 9; sleep 3600 & kill -TERM $PPID; wait"
-    undo = f"{PAGE.block('back').rstrip()} -undo -stop-command='{hanging}'"
+    undo = f"{EMPTY_SERVERS.block('back').rstrip()} -undo -stop-command='{hanging}'"
     assert "Interrupted" in migration.refusal(undo)
     eventually(lambda: is_unlocked(lock), "the stop commands to end")
 
@@ -94,7 +94,7 @@ def test_a_server_that_missed_the_way_back_is_not_believed(migration: Migration)
     migration.start_empty_consul_servers()
     missing.kill()
     eventually(lambda: others[0].api.put("/v1/kv/new", b""), "a write")
-    back = PAGE.block("back").rstrip()
+    back = EMPTY_SERVERS.block("back").rstrip()
     migration.kill_at(f"{back} -tribune-addr={others[0].host}:8500", "Joining")
     for server in others:
         server.kill()
@@ -111,7 +111,7 @@ def test_a_closed_gossip_port_is_never_a_success(sandbox: Sandbox) -> None:
         migration.start_tribune_servers()
         migration.move()
         migration.start_empty_consul_servers()
-        back, (client,) = PAGE.block("back").rstrip(), fleet.clients
+        back, (client,) = EMPTY_SERVERS.block("back").rstrip(), fleet.clients
         with migration.firewall("ipproto", "tcp", "dport", "8311"):
             assert "Cannot connect to port 8311" in migration.refusal(back)
             assert fleet.servers[0].api.put("/v1/kv/kept", b"")
@@ -133,7 +133,7 @@ def test_an_undo_covers_a_join_that_gossip_has_not_spread(sandbox: Sandbox) -> N
         migration.start_tribune_servers()
         migration.move()
         migration.start_empty_consul_servers()
-        back, (client,) = PAGE.block("back").rstrip(), fleet.clients
+        back, (client,) = EMPTY_SERVERS.block("back").rstrip(), fleet.clients
         with migration.firewall("ipproto", "tcp", "dport", "8301"):
             migration.kill_at(back, "Joining")
         with ExitStack() as rules:
@@ -143,7 +143,7 @@ def test_an_undo_covers_a_join_that_gossip_has_not_spread(sandbox: Sandbox) -> N
             for server in migration.consul_servers:
                 server.kill()
             migration.finish(f"{back} -undo -force")
-            assert "port 8312" in migration.finish(PAGE.block("prepare"))
+            assert "port 8312" in migration.finish(EMPTY_SERVERS.block("prepare"))
         eventually(lambda: client.api.put("/v1/kv/new", b""), "a write")
 
 
@@ -181,7 +181,11 @@ def test_a_replaced_server_is_no_obstacle_but_wiped_ones_are(sandbox: Sandbox) -
         for server in migration.consul_servers:
             server.configure("id.json", {"node_id": str(uuid.uuid4())})
         migration.start_empty_consul_servers()
-        back, (client,), api = PAGE.block("back"), fleet.clients, migration.consul_servers[0].api
+        back, (client,), api = (
+            EMPTY_SERVERS.block("back"),
+            fleet.clients,
+            migration.consul_servers[0].api,
+        )
         with migration.firewall("from", client.host, "ipproto", "udp", "dport", "8311"):
             assert "do not answer them by UDP" in migration.refusal(back)
 

@@ -12,7 +12,7 @@ from fleet import Settings, leader, running_fleet
 from node import Node, Program
 
 from harness import Load, Sandbox, eventually
-from migration import PAGE, Migration
+from migration import EMPTY_SERVERS, PAGE, Migration
 
 NO_TRIBUNE = "-tribune-addr=127.0.0.1:1"
 MUST_CHANGE = 2
@@ -172,7 +172,7 @@ def test_a_move_that_was_interrupted_in_the_gap_says_what_to_do(migration: Migra
     assert "add -undo" in migration.kill_at(move, "Stopping the leader", signal.SIGINT)
     elsewhere = command("undo", f"-dir={directory}/elsewhere")
     assert "in its own directory" in migration.refusal(elsewhere)
-    assert "migrate run -undo" in migration.refusal(PAGE.block("back"))
+    assert "migrate run -undo" in migration.refusal(EMPTY_SERVERS.block("back"))
     migration.undo_move()
 
 
@@ -194,9 +194,9 @@ def test_keys_that_consul_accepted_can_still_be_written(migration: Migration) ->
 
 def test_the_way_back_can_be_given_up_when_consul_is_lost(migration: Migration) -> None:
     migration.start_empty_consul_servers()
-    migration.kill_at(PAGE.block("back"), "Saving")
+    migration.kill_at(EMPTY_SERVERS.block("back"), "Saving")
     assert "A way back is under way" in migration.refusal(PAGE.block("run"))
-    migration.kill_at(PAGE.block("back"), "Joining")
+    migration.kill_at(EMPTY_SERVERS.block("back"), "Joining")
     for server in migration.consul_servers:
         server.kill()
     assert "-force" in migration.refusal(command("back", "-undo"))
@@ -212,7 +212,7 @@ def test_a_lost_first_token_needs_no_new_servers(migration: Migration) -> None:
     migration.start_empty_consul_servers()
     anonymous = replace(migration.consul_servers[0].api, token="")
     eventually(lambda: anonymous.put("/v1/acl/bootstrap"), "the first token")
-    (index,) = re.findall(r"reset index: (\d+)", migration.refusal(PAGE.block("back")))
+    (index,) = re.findall(r"reset index: (\d+)", migration.refusal(EMPTY_SERVERS.block("back")))
     for server in migration.consul_servers:
         (server.data_dir / "acl-bootstrap-reset").write_text(index)
     migration.go_back()
