@@ -69,8 +69,8 @@ class InPlace:
         self.expect(Program.TRIBUNE)
         return output
 
-    def go_back(self, flags: str = "") -> str:
-        output = self.finish(f"{PAGE.block('back').rstrip()} {flags}")
+    def go_back(self) -> str:
+        output = self.finish(PAGE.block("back"))
         self.expect(Program.CONSUL)
         return output
 

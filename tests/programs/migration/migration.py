@@ -75,10 +75,10 @@ class Migration:
         self.fleet.servers = self.consul_servers
         self.wait_for_consul()
 
-    def go_back_to_old_servers(self, flags: str = "") -> None:
-        self.finish(f"{PAGE.block('to-old-servers').rstrip()} {flags}")
+    def go_back_to_old_servers(self) -> None:
+        self.finish(PAGE.block("to-old-servers"))
         self.fleet.servers = self.consul_servers
-        self._wait_for_consul()
+        self.wait_for_consul()
 
     def undo_way_back(self) -> None:
         self.finish(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from fleet import running_fleet
-from in_place import InPlace
+from in_place import PAGE, InPlace
 from node import Node, Program
 from workload import Workload, store_keys
 
@@ -84,12 +84,12 @@ def test_the_rollback_lists_its_losses_and_keeps_the_rest(
     operator: InPlace, workload: Workload
 ) -> None:
     servers = operator.fleet.servers
-    refusal = operator.finish("tribune migrate back -in-place", expected_status=1)
-    assert f"service after-move on {servers[0].name}" in refusal
-    assert "Nothing was changed" in refusal
+    output = operator.finish(PAGE.block("dry-run"))
+    assert f"service after-move on {servers[0].name}" in output
+    operator.expect(Program.TRIBUNE)
 
     with workload.during(f"the rollback of {len(servers)} in place"):
-        operator.go_back("-force")
+        operator.go_back()
     verify_data(operator, workload)
     for server in servers:
         assert not {"tribune", "tribune-migrate"} & top_level(server)

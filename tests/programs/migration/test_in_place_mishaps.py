@@ -18,7 +18,7 @@ MOVE_STEPS = [
     "Restoring the data",
 ]
 ROLLBACK_STEPS = ["Rehearsing the restore", "Pausing Tribune", "Copying its", "Stopping Tribune"]
-BACK = PAGE.block("back").rstrip() + " -force"
+BACK = PAGE.block("back").rstrip()
 
 
 @pytest.fixture(scope="module", params=[1, 3])
@@ -62,7 +62,7 @@ def test_killed_commands_can_be_continued(
     operator.finish(operator.command("run"))
     operator.expect(Program.TRIBUNE)
     operator.kill_at(BACK, back_step)
-    operator.go_back("-force")
+    operator.go_back()
 
 
 def test_the_last_steps_can_only_be_continued(operator: InPlace) -> None:
@@ -84,7 +84,7 @@ def test_a_killed_rollback_can_be_undone(operator: InPlace, writer: Writer) -> N
         operator.finish("tribune migrate back -in-place -undo")
         operator.expect(Program.TRIBUNE)
         writer.wait_for_success()
-    operator.go_back("-force")
+    operator.go_back()
 
 
 def test_a_wrong_unit_is_noticed_while_consul_serves(operator: InPlace) -> None:
@@ -119,7 +119,7 @@ def test_a_second_operator_changes_nothing(operator: InPlace) -> None:
     operator.kill_at(BACK, "Copying its")
     refusal = operator.finish(f"{BACK} -dir=second", expected_status=1)
     assert "another move or rollback" in refusal
-    operator.go_back("-force")
+    operator.go_back()
 
 
 def test_an_outdated_journal_cannot_undo_a_finished_move(operator: InPlace) -> None:
@@ -129,4 +129,4 @@ def test_an_outdated_journal_cannot_undo_a_finished_move(operator: InPlace) -> N
     operator.finish(operator.command("run"))
     refusal = operator.finish(operator.command("run", "-undo -dir=copy"), expected_status=1)
     assert "may have accepted writes" in refusal
-    operator.go_back("-force")
+    operator.go_back()

@@ -80,10 +80,11 @@ If the command is interrupted, run it again to continue, or add -undo.
              of their old one.",
         ),
         directory::FLAG,
+        direct::DRY_RUN_FLAG,
         Flag::bool(
             "force",
-            "Continue even if Consul cannot keep some data, or this machine cannot reach the gossip \
-             port that -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
+            "Continue even if Consul does not accept its configuration, or this machine cannot \
+             reach the gossip port that -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
              accepted writes, which are then lost.",
         ),
         Flag::text(
@@ -178,6 +179,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let directory = Directory::open(flags)?;
     if direct::is_wanted(flags, &directory)? {
         return direct::run(console, flags, &directory);
+    }
+    if flags.bool("dry-run") {
+        return Err(Failure::with_usage(
+            "-dry-run needs -in-place or -to-old-servers",
+        ));
     }
     let tribune = Tribune::open(console, flags)?;
     let consul = console.client(flags)?;

@@ -37,6 +37,10 @@ pub(super) const OLD_SERVERS_FLAG: Flag = Flag::bool(
     "Go back after a move to new machines. Tribune must be installed on Consul's machines, and \
      -http-addr must name one of them.",
 );
+pub(super) const DRY_RUN_FLAG: Flag = Flag::bool(
+    "dry-run",
+    "With -in-place or -to-old-servers: only list what Consul cannot keep, and rehearse.",
+);
 
 const JOURNAL: &str = "back-direct.journal";
 
@@ -102,6 +106,11 @@ pub(super) fn run(
     directory: &Directory,
 ) -> Result<(), Failure> {
     let unfinished = directory.load::<Journal>(JOURNAL)?;
+    if flags.bool("dry-run") && unfinished.is_some() {
+        return Err(Failure::text(
+            "A rollback is under way. Continue it without -dry-run, or use -undo",
+        ));
+    }
     let is_in_place = match &unfinished {
         Some(journal) => journal.is_in_place,
         None => flags.bool("in-place"),

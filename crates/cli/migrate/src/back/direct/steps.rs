@@ -48,6 +48,10 @@ pub(super) async fn run(
     let mut paused_at = Instant::now();
     if this.journal.stage != Stage::Switching {
         let rehearsed = rehearse(console, flags, this).await?;
+        if flags.bool("dry-run") {
+            console.line("This datacenter can go back to Consul. Nothing was changed.");
+            return this.directory.remove(SNAPSHOT);
+        }
         if is_new {
             this.set_stage(Stage::Paused)?;
             require_claim(this).await?;
@@ -109,7 +113,10 @@ async fn rehearse(
 ) -> Result<Rehearsed, Failure> {
     let report = this.tribune.report().await?;
     let members = consul::members(&this.tribune.client).await?;
-    let versions = this.servers().map(|server| check_consul(this, server));
+    let is_forced = flags.bool("force");
+    let versions = this
+        .servers()
+        .map(|server| check_consul(this, server, is_forced));
     let server_versions = try_join_all(versions).await?;
     let client_version = oldest_consul_version(&members, &report);
     let version = server_versions.into_iter().fold(client_version, Ord::min);
@@ -124,10 +131,6 @@ async fn rehearse(
         converted.losses.extend(on_servers);
     }
     show_losses(console, &converted.losses);
-    let is_resumed = this.journal.stage != Stage::Rehearsing;
-    if !converted.losses.is_empty() && !is_resumed && !flags.bool("force") {
-        return Err(Failure::text("To go back without these, add -force"));
-    }
 
     console.line("Rehearsing the restore on each server");
     let installation = installation(this, &members).await?;
@@ -148,13 +151,16 @@ async fn rehearse(
 async fn check_consul(
     this: &Rollback<'_>,
     (server, machine): (&Server, &Machine),
+    skips_configuration: bool,
 ) -> Result<ConsulVersion, Failure> {
     this.supervisor
         .check(&machine.shell, Program::Consul)
         .await?;
-    let checked = machine
-        .ask::<String>(Task::CheckConsul(server.consul.clone()))
-        .await;
+    let mut consul = server.consul.clone();
+    if skips_configuration {
+        consul.config_paths.clear();
+    }
+    let checked = machine.ask::<String>(Task::CheckConsul(consul)).await;
     machine.perform(Task::TidyIfUnused).await?;
     let version = checked?;
     ConsulVersion::of(&version)
