@@ -29,6 +29,7 @@ mod target;
 mod temporary_server;
 #[cfg(test)]
 mod testing;
+mod trial;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -58,6 +59,8 @@ const TIMEOUT_FLAG: Flag = Flag::text(
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// The default timeout of a step when the operator stops or starts the servers manually.
 const TIMEOUT_MANUAL: Duration = Duration::from_secs(3600);
+/// The exit code if the operator must change something before migrating to Tribune.
+const MUST_CHANGE: u8 = 2;
 /// The maximum number of names that one message lists. `migrate status` shows all agents.
 const NAMES_MAX: usize = 10;
 

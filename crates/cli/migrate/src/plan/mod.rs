@@ -34,7 +34,7 @@ use self::rehearsal::Rehearsal;
 use self::survey::Survey;
 use crate::directory::{self, Directory};
 use crate::servers::{self, Routes};
-use crate::{in_place, listed, seconds, security, shell};
+use crate::{MUST_CHANGE, in_place, listed, seconds, security, shell, trial};
 
 pub const COMMAND: Command = Command {
     name: "migrate plan",
@@ -53,6 +53,13 @@ something must change before the move.
     $ {program} migrate plan -in-place
     $ {program} migrate plan -consul-config=/etc/consul.d \\
         -server=t1=10.0.0.11 -server=t2=10.0.0.12 -server=t3=10.0.0.13
+
+With -rehearse-with, it tests your version of Consul instead, and ignores your
+datacenter and all other flags. It starts a throwaway server and client agent
+on this machine, moves the server to Tribune, and reports which requests still
+work. It exits with 2 if any do not. This needs Linux.
+
+    $ {program} migrate plan -rehearse-with=/usr/bin/consul
 ",
     flags: &[
         Flag::list(
@@ -69,6 +76,7 @@ something must change before the move.
             "Overwrite existing files, and write the files even if security settings differ.",
         ),
         in_place::FLAG,
+        trial::FLAG,
         Flag::map(
             "server",
             "NAME=IP: the node name and address of a new server. Repeat it for each server.",
@@ -88,11 +96,11 @@ something must change before the move.
     ..Command::FOR_AGENT
 };
 
-/// The exit code if the operator must change something before migrating to Tribune.
-const MUST_CHANGE: u8 = 2;
-
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
+    if let Some(program) = flags.text("rehearse-with") {
+        return trial::run(console, program);
+    }
     if flags.bool("in-place") {
         let directory = Directory::open(flags)?;
         return runtime()?.block_on(in_place::plan(console, flags, &directory));

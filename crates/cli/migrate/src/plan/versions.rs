@@ -22,6 +22,10 @@ const REVIEWED: ConsulVersion = ConsulVersion::new(2, 1);
 /// by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 9);
 
+/// The advice for a version that is not tested.
+const TRY_FIRST: &str = "Test it with `tribune migrate plan -rehearse-with=PATH`, where PATH is \
+    that Consul program.";
+
 /// What newer client agents ask of their servers, and Tribune's servers do not provide. The rows of
 /// each area are sorted by release.
 const MISSING_FEATURES: &[MissingFeature] = &[
@@ -107,15 +111,15 @@ fn of_version(version: &str, names: Vec<&str>) -> Finding {
         Some(TESTED) => Finding::note(format!("{who} The move is tested with Consul 1.8.7.")),
         Some(RECORDED) => Finding::unchecked(format!(
             "{who} Tribune is tested with recorded calls of 1.21.4, but not with that \
-             program. Try the move in a test datacenter first."
+             program. {TRY_FIRST}"
         )),
         Some(release) if release > REVIEWED => Finding::unchecked(format!(
             "{who} This version is newer than any that Tribune knows, so its agents may need \
-             more than Tribune serves. Try the move in a test datacenter first."
+             more than Tribune serves. {TRY_FIRST}"
         )),
         Some(_) => Finding::unchecked(format!(
             "{who} Tribune is tested with Consul 1.8.7 and with recorded calls of 1.21.4, but \
-             not with this version. Try the move in a test datacenter first."
+             not with this version. {TRY_FIRST}"
         )),
     }
 }
@@ -201,9 +205,10 @@ mod tests {
         type Edit = fn(&mut Survey);
         let streams: Edit = |survey| survey.entry.debug_config.use_streaming_backend = Some(true);
         let blocks: Edit = |survey| survey.entry.debug_config.use_streaming_backend = Some(false);
-        let table: [(&str, Edit, &str, Option<Severity>); 10] = [
+        let table: [(&str, Edit, &str, Option<Severity>); 11] = [
             ("2.2.0", |_| {}, "newer than any", Some(Unchecked)),
             ("1.9.0", |_| {}, "Check it on c.", Some(Unchecked)),
+            ("1.9.0", |_| {}, "-rehearse-with", Some(Unchecked)),
             ("1.8.7", |_| {}, "runs on a, c", Some(Note)),
             ("1.8.7", |_| {}, "use_streaming_backend", None),
             ("1.7.0", |_| {}, "Upgrade", Some(Change)),

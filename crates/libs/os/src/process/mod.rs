@@ -36,6 +36,9 @@ pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") {
     "xdg-open"
 };
 
+/// True if `/proc` shows the command line and the open files of each process, as on Linux.
+pub const CAN_INSPECT_PROCESSES: bool = cfg!(target_os = "linux");
+
 /// Signals that have no meaning for Tribune, but end a process by default. Consul ignores them, as
 /// all Go programs do, so Tribune's commands ignore them too.
 pub const UNUSED_SIGNALS: &[Signal] = &[
