@@ -5,6 +5,9 @@ import signal
 import socketserver
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from fleet import Fleet, leader
 from node import Node, Program
@@ -24,13 +27,14 @@ class Unit:
         self.process = process
         self.is_enabled = process is not None
         self.flags: list[str] = []
+        self.property = ""
 
     def is_running(self) -> bool:
         return self.process is not None and self.process.is_running()
 
     def start(self) -> None:
         if self.process is None:
-            command = (self.program.path, "agent", f"-config-dir={self.node.config_dir}")
+            command = self.node.command(self.program)
             name = f"{self.node.name}-{self.program.value}"
             self.process = self.node.sandbox.start(name, *command, *self.flags)
         elif not self.process.is_running():
@@ -51,6 +55,7 @@ class InPlace:
         for server in fleet.servers:
             self.units[server.host, Program.CONSUL] = Unit(server, Program.CONSUL, server.process)
             self.units[server.host, Program.TRIBUNE] = Unit(server, Program.TRIBUNE, None)
+        self._switched_off: set[str] = set()
         self._lock = threading.Lock()
         self._has_ended = threading.Event()
         self._install_programs()
@@ -123,11 +128,39 @@ class InPlace:
         process.stop(signal.SIGKILL)
         eventually(lambda: not _has_processes(process.pid), "the command's processes to end")
 
-    def control(self, host: str, words: list[str]) -> bool:
-        """Carries out a command of `systemctl` or `supervisorctl`. Returns false if it is unknown."""
+    def signal_shell(self, server: Node, signal_number: int) -> None:
+        """Signals the processes that the command runs on this server's machine."""
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                is_shell = b"migrate\0machine" in (process / "cmdline").read_bytes()
+                variables = (process / "environ").read_bytes().split(b"\0")
+                if is_shell and f"ADDRESS={server.host}".encode() in variables:
+                    os.kill(int(process.name), signal_number)
+
+    @contextmanager
+    def without_machine(self, server: Node) -> Iterator[None]:
+        """Switches a server's machine off. Afterwards, it starts its enabled units again."""
+        marker = self.fleet.sandbox.write(f"down-{server.host}", "")
+        with self._lock:
+            self._switched_off.add(server.host)
+            self.signal_shell(server, signal.SIGKILL)
+            for program in Program:
+                process = self.unit(server, program).process
+                if process is not None:
+                    process.kill()
+        try:
+            yield
+        finally:
+            marker.unlink()
+            self._switched_off.remove(server.host)
+
+    def control(self, host: str, words: list[str]) -> str | None:
+        """Carries out a command of `systemctl` or `supervisorctl`, and returns its output."""
         with self._lock:
             match words:
-                case ["cat" | "reset-failed", "consul" | "tribune"]:
+                case ["show", *_, name]:
+                    return f"LoadState=loaded {self.units[host, Program(name)].property}"
+                case ["reset-failed", "consul" | "tribune"]:
                     pass
                 case ["enable", "--now", "--no-block", name] | ["start", name]:
                     unit = self.units[host, Program(name)]
@@ -138,14 +171,14 @@ class InPlace:
                     unit.is_enabled = False
                     unit.stop()
                 case _:
-                    return False
-        return True
+                    return None
+        return ""
 
     def _restart_exited(self) -> None:
         while not self._has_ended.wait(0.1):
             with self._lock:
                 for unit in self.units.values():
-                    if unit.is_enabled:
+                    if unit.is_enabled and unit.node.host not in self._switched_off:
                         unit.start()
 
     def _stop_supervising(self) -> None:
@@ -196,16 +229,20 @@ class _ControlRequest(socketserver.StreamRequestHandler):
 
     def handle(self) -> None:
         host, *words = self.rfile.readline().decode().split()
-        if self.server.supervisor.control(host, words):
-            self.wfile.write(b"done\n")
+        output = self.server.supervisor.control(host, words)
+        if output is not None:
+            self.wfile.write(f"{output}\n".encode())
 
 
 # All servers share this machine, so `$ADDRESS` tells the supervisor which one is meant.
 _CONTROL = """#!/bin/bash
-exec 3<>/dev/tcp/127.0.0.1/{port} && echo "$ADDRESS $*" >&3 && read -r _ <&3
+exec 3<>/dev/tcp/127.0.0.1/{port} && echo "$ADDRESS $*" >&3 && read -r a b <&3 &&
+  echo "$a" && echo "$b"
 """
 _SSH = """#!/bin/sh
 echo "Welcome to $1"
+# The test can make a machine unreachable.
+if [ -e "down-$1" ]; then echo "no route to host" >&2 && exit 255; fi
 shift
 exec "$@"
 """

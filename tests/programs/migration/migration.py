@@ -193,7 +193,7 @@ class _Systemctl(socketserver.StreamRequestHandler):
         match self.rfile.readline().decode().split():
             case [host, "systemctl", "disable", "--now", "consul"]:
                 self.server.nodes[host].process.stop()
-            case [_, "systemctl", "cat" | "reset-failed", "consul"]:
+            case [_, "systemctl", "show" | "reset-failed", *_, "consul"]:
                 pass
             case [host, "systemctl", "enable", "--now", *_, "consul"]:
                 if not self.server.nodes[host].is_running():

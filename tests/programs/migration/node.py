@@ -38,6 +38,7 @@ class Node:
         self.env = {"CONSUL_HTTP_ADDR": f"{host}:8500", "CONSUL_HTTP_TOKEN": token}
         self.config_dir = sandbox.directory / host / "config"
         self.data_dir = sandbox.directory / host / "data"
+        self.user: int | None = None
 
     def __repr__(self) -> str:
         return f"{self.name} ({self.program.value} at {self.host})"
@@ -48,8 +49,17 @@ class Node:
 
     def start(self, *flags: str) -> None:
         """Starts the agent, or starts it again, and does not wait for it."""
-        command = (self.program.path, "agent", f"-config-dir={self.config_dir}", *flags)
-        self.process = self.sandbox.start(f"{self.name}-{self.program.value}", *command)
+        name = f"{self.name}-{self.program.value}"
+        self.process = self.sandbox.start(name, *self.command(self.program), *flags)
+
+    def command(self, program: Program) -> list[str]:
+        """Returns the command line that runs the agent of `program` on this machine."""
+        if self.user is None:
+            return [program.path, "agent", f"-config-dir={self.config_dir}"]
+        # The user may not be able to reach the build directory, so the sandbox has copies.
+        copy = self.sandbox.directory / program.value
+        setpriv = ["setpriv", f"--reuid={self.user}", f"--regid={self.user}", "--clear-groups"]
+        return [*setpriv, str(copy), "agent", f"-config-dir={self.config_dir}"]
 
     def wait_for_http(self) -> None:
         self.process.wait_until(lambda: is_listening(8500, self.host), f"{self} to listen")

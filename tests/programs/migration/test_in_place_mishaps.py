@@ -1,6 +1,10 @@
 """A move in place, and its rollback, lose no write when they are killed or a step fails."""
 
+import base64
+import json
+import os
 import shutil
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -14,11 +18,19 @@ from harness import Sandbox, eventually
 MOVE_STEPS = [
     "Fencing Consul's servers",
     "Starting Tribune",
+    "Giving each server",
     "Stopping Consul",
     "Restoring the data",
 ]
-ROLLBACK_STEPS = ["Rehearsing the restore", "Pausing Tribune", "Copying its", "Stopping Tribune"]
+ROLLBACK_STEPS = [
+    "Checking the",
+    "Rehearsing the",
+    "Pausing Tribune",
+    "Copying its",
+    "Stopping Tribune",
+]
 BACK = PAGE.block("back").rstrip()
+with_three_servers = pytest.mark.parametrize("operator", [3], indirect=True)
 
 
 @pytest.fixture(scope="module", params=[1, 3])
@@ -38,12 +50,13 @@ def no_write_is_lost(operator: InPlace, writer: Writer) -> Iterator[None]:
     """Each test begins and ends with Consul."""
     operator.wait_until_healthy()
     yield
+    shutil.rmtree(operator.fleet.sandbox.directory / "tribune-migration")
     operator.expect(Program.CONSUL)
     writer.wait_for_success()
     writer.verify()
     for server in operator.fleet.servers:
-        for name in ("tribune", "tribune-migrate", "raft/peers.json"):
-            assert not (server.data_dir / name).exists(), f"{name} is left on {server}"
+        for name in ("tribune", "tribune-migrate", "raft/peers.json", "raft/rollback"):
+            assert not os.path.lexists(server.data_dir / name), f"{name} is left on {server}"
 
 
 @pytest.mark.parametrize("step", MOVE_STEPS)
@@ -65,9 +78,8 @@ def test_killed_commands_can_be_continued(
     operator.go_back()
 
 
-def test_the_last_steps_can_only_be_continued(operator: InPlace) -> None:
+def test_the_last_steps_can_be_continued(operator: InPlace) -> None:
     operator.kill_at(operator.command("run"), "Switching the agents")
-    assert "may have accepted writes" in operator.finish(PAGE.block("undo"), expected_status=1)
     operator.finish(operator.command("run"))
     operator.expect(Program.TRIBUNE)
 
@@ -79,7 +91,7 @@ def test_the_last_steps_can_only_be_continued(operator: InPlace) -> None:
 
 def test_a_killed_rollback_can_be_undone(operator: InPlace, writer: Writer) -> None:
     operator.finish(PAGE.block("other-supervisor"))
-    for step in ROLLBACK_STEPS[1:]:
+    for step in ROLLBACK_STEPS[2:]:
         operator.kill_at(BACK, step)
         operator.finish("tribune migrate back -in-place -undo")
         operator.expect(Program.TRIBUNE)
@@ -130,3 +142,80 @@ def test_an_outdated_journal_cannot_undo_a_finished_move(operator: InPlace) -> N
     refusal = operator.finish(operator.command("run", "-undo -dir=copy"), expected_status=1)
     assert "may have accepted writes" in refusal
     operator.go_back()
+
+
+def test_an_outdated_journal_cannot_repeat_a_finished_rollback(operator: InPlace) -> None:
+    directory = operator.fleet.sandbox.directory
+    operator.move()
+    operator.kill_at(BACK, "Copying its")
+    shutil.copytree(directory / "tribune-migration", directory / "copy-of-rollback")
+    operator.go_back()
+    assert "has ended" in operator.finish(f"{BACK} -dir=copy-of-rollback")
+
+
+def test_tribune_can_serve_again_without_the_journal_of_a_rollback(
+    operator: InPlace, writer: Writer
+) -> None:
+    operator.move()
+    directory = operator.fleet.sandbox.directory / "tribune-migration"
+    operator.kill_at(BACK, "Stopping Tribune")
+    for file in directory.iterdir():
+        if file.name != "commands.json":
+            file.unlink()
+    for server in operator.fleet.servers:
+        operator.control(server.host, ["stop", "tribune"])
+        handover = server.data_dir / "tribune/handover.json"
+        handover.write_text(json.dumps(json.loads(handover.read_text()) | {"phase": "moved"}))
+        operator.control(server.host, ["start", "tribune"])
+        (server.data_dir / "raft/rollback").unlink()
+    eventually(lambda: operator.fleet.servers[0].api.get("/v1/status/leader"), "a leader")
+    operator.finish("tribune operator mode -set=serving")
+    writer.wait_for_success()
+    operator.go_back()
+
+
+@with_three_servers
+def test_a_shell_that_goes_silent_does_not_prolong_the_pause(operator: InPlace) -> None:
+    server = operator.fleet.servers[-1]
+    run = operator.start_until(operator.command("run"), "Stopping Consul")
+    operator.signal_shell(server, signal.SIGSTOP)
+    eventually(lambda: not run.is_running(), "the move to fail")
+    assert f"On {server.name}: the machine has stopped answering" in run.log()
+    assert "Consul's servers serve the datacenter again" in run.log()
+    operator.signal_shell(server, signal.SIGKILL)
+    operator.finish(PAGE.block("undo"))
+
+
+@with_three_servers
+def test_two_of_three_servers_finish_a_move(operator: InPlace, writer: Writer) -> None:
+    lost = operator.fleet.servers[-1]
+    run = operator.start_until(operator.command("run"), "Switching the agents")
+    with operator.without_machine(lost):
+        eventually(lambda: not run.is_running(), "the move to end")
+        assert run.stop() == 0, run.log()
+        writer.wait_for_success()
+    operator.expect(Program.TRIBUNE)
+    operator.go_back()
+
+
+@with_three_servers
+def test_two_of_three_servers_undo_a_rollback(operator: InPlace, writer: Writer) -> None:
+    lost = operator.fleet.servers[-1]
+    operator.move()
+    operator.kill_at(BACK, "Copying its")
+    with operator.without_machine(lost):
+        output = operator.finish(f"{BACK} -undo", expected_status=1)
+        assert "Tribune's servers serve the datacenter" in output
+        writer.wait_for_success()
+    operator.finish(f"{BACK} -undo")
+    operator.expect(Program.TRIBUNE)
+    operator.go_back()
+
+
+def test_a_value_that_consul_splits_into_several_entries_moves(operator: InPlace) -> None:
+    api = operator.fleet.clients[0].api
+    value = os.urandom(512 * 1024)
+    api.put("/v1/kv/large", value)
+    operator.move()
+    operator.go_back()
+    assert base64.b64decode(api.get("/v1/kv/large")[0]["Value"]) == value

@@ -177,8 +177,10 @@ def test_the_mesh_survives_the_way_there_and_back(sandbox: Sandbox, control: Nod
     tribune.run("snapshot", "restore", "there.snap")
     assert trust(tribune) == trust(control)
     leaves.append(leaf(tribune, "moved"))
-    tribune.run("operator", "certificates", "-rotate")
-    leaves.append(leaf(tribune, "rotated"))
+    # After two rotations, a leaf needs two cross-signed certificates to reach the first root.
+    for service in ("rotated", "rotated-again"):
+        tribune.run("operator", "certificates", "-rotate")
+        leaves.append(leaf(tribune, service))
     sources = [{"Name": "a", "Action": "allow"}, {"Name": "b", "Permissions": BY_PATH}]
     tribune.api.write_entry("service-defaults", "new", Protocol="http", MaxInboundConnections=9)
     tribune.api.write_entry("service-intentions", "new", Sources=sources)

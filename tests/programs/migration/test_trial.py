@@ -12,6 +12,7 @@ import missing_call
 import pytest
 
 from harness import DEADLINE_SECONDS, Process, Sandbox, eventually, tribune_binary
+from migration import OVERVIEW
 
 PROBE_COUNT = 13
 CANNOT_SET_UP = 1
@@ -28,8 +29,8 @@ class Rehearsal:
         self.listeners: set[str] = set()
 
     def start(self, program: str) -> Process:
-        command = (tribune_binary(), "migrate", "plan", f"-rehearse-with={program}")
-        return self.sandbox.start("rehearsal", *command, env=self.env)
+        _, *arguments = OVERVIEW.block("rehearse").replace("/usr/bin/consul", program).split()
+        return self.sandbox.start("rehearsal", tribune_binary(), *arguments, env=self.env)
 
     def finish(self, program: str, expected_status: int) -> str:
         process = self.start(program)

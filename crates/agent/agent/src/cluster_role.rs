@@ -48,7 +48,7 @@ use tribune_server::{
 };
 
 use crate::readiness::StartingAgent;
-use crate::run::spawn_until;
+use crate::tasks::spawn_until;
 
 /// The role in which this agent takes part in its cluster, with the tasks that the role needs.
 pub enum Participant {
@@ -92,7 +92,7 @@ impl Participant {
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
         let port_access = settings.rpc.access.clone();
-        port_access.set_starting(true);
+        port_access.hold_consul_agents();
         let consul_connections = if config.join.serves_consul_agents {
             Some(admit_consul_agents(&port_access, parts))
         } else {
@@ -167,7 +167,7 @@ impl Participant {
         let Participant::Server(running) = self else {
             return None;
         };
-        running.port_access.set_starting(false);
+        running.port_access.release_consul_agents();
         let connections = running.consul_connections.take()?;
         Some(tribune_consul_rpc::serve(
             connections,

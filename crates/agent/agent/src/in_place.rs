@@ -24,7 +24,8 @@ use tribune_state::cluster_settings::Mode;
 use tribune_state::{Caller, Index};
 use tribune_takeover::HandoverFiles;
 
-use crate::{preflight, sd_notify};
+use crate::preflight::check_startable;
+use crate::sd_notify;
 
 /// How often the agent looks for new instructions. Writes fail while it waits for some of them.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,7 +43,7 @@ pub async fn await_consul_stop(
     if files.read()?.phase > Phase::Wait {
         return Ok(());
     }
-    if let Err(error) = preflight(config) {
+    if let Err(error) = check_startable(config) {
         files.report(None, Some(error.to_string()))?;
         return Err(error);
     }
@@ -56,8 +57,8 @@ pub async fn await_consul_stop(
     Ok(())
 }
 
-/// Waits until the new cluster has Consul's data and accepts writes. If `tribune migrate` has
-/// chosen this server, it restores that data and ends the standby.
+/// Waits until the new cluster has Consul's data and accepts writes. Until then, its mode is
+/// `Withdrawn`. If `tribune migrate` has chosen this server, it restores that data.
 ///
 /// # Errors
 /// If the restore fails, or the move is undone.
@@ -72,33 +73,32 @@ pub async fn await_data(
         if handover.phase == Phase::Moved {
             return Ok(());
         }
+        // Only a cluster that has served before can be in `Standby`, as during a rollback.
         if matches!(server.view().mode(), Some(Mode::Serving | Mode::Standby)) {
             return Ok(files.report(Some(Phase::Serve), None)?);
         }
-        match read_formed_cluster(server, &handover).await {
-            Err(obstacle) => files.report(Some(Phase::Wait), Some(obstacle))?,
-            Ok(report) if report.restored_backup_index.is_some() => {
-                let mut obstacle = None;
-                if handover.phase == Phase::Serve {
-                    obstacle = serve(server).await.err();
-                }
-                files.report(Some(Phase::Restore), obstacle)?;
+        let mode_row = server.view().mode_row();
+        if mode_row.is_some_and(|row| row.restored_backup.is_some()) {
+            let mut obstacle = None;
+            if handover.phase == Phase::Serve {
+                obstacle = serve(server).await.err();
             }
-            Ok(_) if handover.phase >= Phase::Restore => {
-                if let Err(error) = restore(files, config, server, access).await {
-                    let obstacle = format!("cannot restore Consul's data: {error}");
-                    files.report(Some(Phase::Form), Some(obstacle.clone()))?;
-                    return Err(obstacle.into());
-                }
-            }
-            Ok(_) => files.report(Some(Phase::Form), None)?,
+            files.report(Some(Phase::Restore), obstacle)?;
+        } else if let Err(obstacle) = check_formed(server, &handover).await {
+            files.report(Some(Phase::Wait), Some(obstacle))?;
+        } else if handover.phase != Phase::Restore {
+            files.report(Some(Phase::Form), None)?;
+        } else if let Err(error) = restore(files, config, server, access).await {
+            let obstacle = format!("cannot restore Consul's data: {error}");
+            files.report(Some(Phase::Form), Some(obstacle.clone()))?;
+            return Err(obstacle.into());
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns the cluster's mode once all servers have joined it, or else what is still missing.
-async fn read_formed_cluster(server: &Server, handover: &Handover) -> Result<ModeReport, String> {
+/// Checks that all servers have joined the new cluster. The error says what is still missing.
+async fn check_formed(server: &Server, handover: &Handover) -> Result<(), String> {
     let report = call_mode(server, None).await?;
     if let Some(old) = report.consul_servers.iter().find(|old| old.alive) {
         return Err(format!("gossip still lists Consul on {}", old.name));
@@ -108,13 +108,19 @@ async fn read_formed_cluster(server: &Server, handover: &Handover) -> Result<Mod
         let expected = handover.server_count;
         return Err(format!("it has found only {found} of {expected} servers"));
     }
-    if !report.has_leader || report.mode != api::Mode::Withdrawn {
+    if !report.has_leader {
         return Err("the new cluster has no leader yet".to_owned());
+    }
+    if report.mode != api::Mode::Withdrawn {
+        return Err("the new cluster has not begun to wait for its data yet".to_owned());
     }
     if server.status().peers.len() < handover.server_count {
         return Err("some servers do not vote yet".to_owned());
     }
-    Ok(report)
+    if report.restored_backup_index.is_some() {
+        return Err("this server has only just seen the restore".to_owned());
+    }
+    Ok(())
 }
 
 async fn restore(

@@ -26,6 +26,7 @@ mod sampling;
 mod sd_notify;
 mod self_checks;
 mod signals;
+mod tasks;
 mod threads;
 mod watch_handlers;
 mod xds_server;

@@ -31,7 +31,7 @@ use tribune_pki::OwnCertificate;
 use tribune_reporting::{Activity, Outcomes, Part, Port, PortTest, Tracker, cause_of_io};
 
 use crate::rlimit;
-use crate::run::spawn_until;
+use crate::tasks::spawn_until;
 use crate::xds_server::GrpcServer;
 
 /// The name of the gRPC listeners in log lines and errors, for example when a port cannot be

@@ -42,17 +42,46 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     check_written_paths(config)?;
     warnings.extend(check_consul_files(config)?);
 
-    let mut missing = missing_addresses(config);
-    missing.extend(missing_for_sockets(config));
-    if let Some(problem) = tribune_log::syslog_failure(&config.log) {
-        missing.push(problem);
-    }
-    for problem in missing {
+    for problem in missing_on_this_machine(config) {
         warnings.push(format!(
             "the agent would not start on this machine: {problem}"
         ));
     }
     Ok(warnings)
+}
+
+/// Checks that this very process could start with the configuration, once another agent has
+/// released its ports.
+///
+/// # Errors
+/// If it could not.
+pub(crate) fn check_startable(config: &RuntimeConfig) -> Result<(), Failure> {
+    preflight(config)?;
+    if let Some(problem) = missing_on_this_machine(config).pop() {
+        return Err(format!("the agent cannot start on this machine: {problem}").into());
+    }
+    let network = &config.network;
+    let http = network.http.iter().chain(&network.https);
+    for address in http
+        .filter_map(ListenAddress::tcp)
+        .chain(network.dns.iter().copied())
+    {
+        // The system checks the permission before it checks whether the port is in use.
+        match UdpSocket::bind(address) {
+            Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
+                return Err(format!("the agent may not listen on {address}: {error}").into());
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn missing_on_this_machine(config: &RuntimeConfig) -> Vec<String> {
+    let mut missing = missing_addresses(config);
+    missing.extend(missing_for_sockets(config));
+    missing.extend(tribune_log::syslog_failure(&config.log));
+    missing
 }
 
 /// Rehearses the import of a Consul agent's data directory, so that the operator learns of problems

@@ -61,6 +61,7 @@ use crate::load_balancers::{LoadBalancers, Owner};
 use crate::readiness::StartingAgent;
 use crate::reload::{Reloader, cluster_limits};
 use crate::signals::{PidFile, Signals};
+use crate::tasks::spawn_until;
 use crate::threads::Threads;
 use crate::watch_handlers::Watches;
 use crate::{
@@ -731,17 +732,4 @@ fn banner(config: &RuntimeConfig, identity: &Identity) {
 fn address_list(addresses: &[ListenAddress]) -> String {
     let strings: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     strings.join(", ")
-}
-
-/// Spawns `work` into `tasks`, and drops it when `shutdown` is cancelled.
-pub(crate) fn spawn_until(
-    shutdown: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-    work: impl Future<Output = ()> + Send + 'static,
-) {
-    tasks.spawn(until(shutdown.clone(), boxed(work)));
-}
-
-fn until(shutdown: CancellationToken, work: Task) -> Task {
-    boxed(async { _ = shutdown.run_until_cancelled_owned(work).await })
 }

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::environment::Environment;
 use crate::settings::Settings;
 
-/// While this file exists in a Consul server's data directory, Consul refuses to start.
-pub const FENCE_FILE: &str = "raft/peers.json";
+/// The file from which Consul learns its voters in a recovery. If the file is not JSON, Consul
+/// refuses to start, which makes it a *fence*.
+pub const PEERS_FILE: &str = "raft/peers.json";
 /// The subdirectory that Tribune uses inside Consul's data directory.
 pub const OWN_DIR: &str = "tribune";
 /// The subdirectory of Consul's data directory for the temporary files of `tribune migrate`.
@@ -21,6 +22,8 @@ pub const WORK_DIR: &str = "tribune-migrate";
 pub const ARCHIVE_FILE: &str = "consul.snap";
 pub const HANDOVER_FILE: &str = "handover.json";
 pub const PROGRESS_FILE: &str = "handover-progress.json";
+/// Marks a move as undone. It is a symbolic link, because that can be created on a full disk.
+pub const ABANDONED_LINK: &str = "handover-abandoned";
 
 /// Permits Tribune to replace the Consul server in a data directory. It stays after the move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +38,8 @@ pub struct Handover {
     pub consul: ConsulProgram,
 }
 
-/// What the command wants the agent to do. Each phase includes those before it.
+/// What the command wants the agent to do. Each phase includes those before it. An agent also
+/// reports a phase as completed if another server has done the work for the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -43,7 +47,7 @@ pub enum Phase {
     Wait,
     /// Form a cluster with the other servers, but answer no request.
     Form,
-    /// Restore [`ARCHIVE_FILE`] into the cluster. Only one server gets this phase and the next.
+    /// Restore [`ARCHIVE_FILE`] into the cluster. Only one server is given this phase.
     Restore,
     /// Let the cluster accept writes.
     Serve,
@@ -57,6 +61,8 @@ pub struct ConsulProgram {
     pub path: PathBuf,
     /// Its configuration files and directories, as absolute paths.
     pub config_paths: Vec<PathBuf>,
+    /// The value of its flag `-config-format`.
+    pub config_format: Option<String>,
     pub datacenter: String,
     pub log_store: LogStore,
 }
@@ -85,6 +91,11 @@ pub struct Progress {
 /// Returns the path of the [`Handover`] in the data directory of a Consul server.
 pub fn handover_path(consul_dir: &Path) -> PathBuf {
     consul_dir.join(OWN_DIR).join(HANDOVER_FILE)
+}
+
+/// True if the move was undone, so that Tribune must not start.
+pub fn is_abandoned(consul_dir: &Path) -> bool {
+    consul_dir.join(OWN_DIR).join(ABANDONED_LINK).is_symlink()
 }
 
 /// Adds the settings that a server needs in order to replace Consul with Consul's own files. Does

@@ -6,10 +6,19 @@ use std::path::{Path, PathBuf};
 
 use tribune_config::in_place::{
     ARCHIVE_FILE, Handover, OWN_DIR, PROGRESS_FILE, Phase, Progress, WORK_DIR, handover_path,
+    is_abandoned,
 };
 use tribune_disk::private_file;
 
-use crate::TakeoverError;
+#[derive(Debug, thiserror::Error)]
+pub enum HandoverError {
+    #[error("the move from Consul was undone, so this data directory belongs to Consul again")]
+    Undone,
+    #[error("{0:?} is damaged: copy it from another server that has moved from Consul")]
+    Damaged(PathBuf),
+    #[error("cannot read {0:?}: {1}. This agent must run as Consul's user")]
+    Unreadable(PathBuf, io::Error),
+}
 
 /// Reads the instructions for a server that replaces a Consul server, and reports its progress.
 #[derive(Debug)]
@@ -27,11 +36,16 @@ impl HandoverFiles {
     }
 
     /// # Errors
-    /// If the file is damaged, or is gone because the move was undone.
-    pub fn read(&self) -> Result<Handover, TakeoverError> {
+    /// If the file is damaged, or the move was undone.
+    pub fn read(&self) -> Result<Handover, HandoverError> {
+        if is_abandoned(&self.consul_dir) {
+            return Err(HandoverError::Undone);
+        }
         let file = handover_path(&self.consul_dir);
-        let bytes = crate::read_file(&file)?.ok_or(TakeoverError::Undone)?;
-        serde_json::from_slice(&bytes).map_err(|_| TakeoverError::DamagedHandover(file))
+        let bytes = private_file::read(&file)
+            .map_err(|error| HandoverError::Unreadable(file.clone(), error))?;
+        let bytes = bytes.ok_or(HandoverError::Undone)?;
+        serde_json::from_slice(&bytes).map_err(|_| HandoverError::Damaged(file))
     }
 
     /// Tells `tribune migrate` how far this agent has come. Writes the file only if that changes.

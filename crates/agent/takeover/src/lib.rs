@@ -31,7 +31,7 @@ use tribune_server::{CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, IDENTITY
 use tribune_storage::DiskError;
 
 use self::consul_files::ConsulFiles;
-pub use self::handover::HandoverFiles;
+pub use self::handover::{HandoverError, HandoverFiles};
 pub use self::import::Report;
 use self::record::{RECORD_FILE, Record};
 use self::serf_snapshot::SerfSnapshot;
@@ -59,10 +59,6 @@ pub enum TakeoverError {
     /// One of Tribune's own files is damaged. The text says what deleting the file leads to.
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
     OwnFile(PathBuf, &'static str),
-    #[error("the move from Consul was undone, so this data directory belongs to Consul again")]
-    Undone,
-    #[error("{0:?} is damaged: copy it from another server that has moved from Consul")]
-    DamagedHandover(PathBuf),
     #[error(transparent)]
     Registrations(#[from] RestoreError),
     #[error("cannot import the data of Consul's agent: {0}")]

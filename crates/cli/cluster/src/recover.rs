@@ -1,10 +1,11 @@
 //! `recover`: continues a cluster that has lost most of its servers. It works on the data directory
 //! of a stopped server: it shows that server's data, and can make it the only voter.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use tribune_cli_base::output::{block, table};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_config::in_place;
 use tribune_server::recovery::SurvivingServer;
 
 pub const COMMAND: Command = Command {
@@ -42,7 +43,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::with_usage("recover needs -data-dir=DIR"));
     };
     let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error! {error}"));
-    let server = SurvivingServer::open(Path::new(path)).map_err(|error| failed(&error))?;
+    // A server that has replaced Consul in place keeps its files in a subdirectory.
+    let mut dir = PathBuf::from(path);
+    if in_place::handover_path(&dir).exists() {
+        dir.push(in_place::OWN_DIR);
+    }
+    let server = SurvivingServer::open(&dir).map_err(|error| failed(&error))?;
     console.print(&description(&server));
     server.data.check().map_err(|error| failed(&error))?;
     let others = names_of_others(&server);

@@ -78,7 +78,11 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
             .timeout(ANSWER_WAIT_MAX)
             .await;
         result.map_err(|error| match error.status() {
-            Some(NOT_FOUND) => "the agent runs an older release; upgrade it".to_owned(),
+            Some(NOT_FOUND) => {
+                "the agent runs an older release; upgrade it. If it runs Consul, ask a Tribune \
+                 agent"
+                    .to_owned()
+            }
             _ => error.to_string(),
         })
     };

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribune_api::operator::keys::KeyringChange;
 use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Config, Error, raw};
@@ -23,7 +23,6 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a snapshot download may deliver no data. The limit is generous, because Consul writes
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
@@ -241,34 +240,21 @@ pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
         .map(drop)
 }
 
-/// Waits until servers that have just been started have elected a leader.
-pub(crate) async fn await_leader(client: &Client, time_max: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
-    loop {
-        match confirm_leader(client).await {
-            Ok(()) => return Ok(()),
-            Err(error) if began.elapsed() > time_max => {
-                return Err(Failure::text(format!(
-                    "Consul has no leader ({error}). See its log, and run this command again"
-                )));
-            }
-            Err(_) => sleep(LEADER_POLL_INTERVAL).await,
-        }
-    }
+/// Adds a harmless entry to Consul's Raft log: a check-and-set deletion that never matches, since
+/// no key has the modify index 1.
+pub(crate) async fn append_entry(client: &Client) -> Result<(), Failure> {
+    let request = client.delete("/v1/kv/tribune-migrate").option("cas", 1);
+    let answer = request.timeout(ANSWER_TIME_MAX).await;
+    answer.map(drop).map_err(failed("Cannot write to Consul"))
 }
 
-/// Adds a harmless entry to Consul's Raft log, because Consul refuses to take a snapshot while the
-/// last entry is a change of its Raft membership. The entry is a check-and-set deletion that never
-/// matches, since no key has the modify index 1.
+/// Appends an entry, because Consul refuses to take a snapshot while the last entry is a change of
+/// its Raft membership.
 ///
 /// An error is ignored. If Consul has a real problem, the caller's request for the snapshot fails
 /// too, and reports that problem.
 pub(crate) async fn allow_snapshot(client: &Client) {
-    let _ = client
-        .delete("/v1/kv/tribune-migrate")
-        .option("cas", 1)
-        .timeout(ANSWER_TIME_MAX)
-        .await;
+    let _ = append_entry(client).await;
 }
 
 /// Returns the number of items in the JSON list at `path`.
@@ -295,6 +281,16 @@ pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure>
     let mut keys: Vec<_> = pool.keys.into_keys().collect();
     keys.order_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
     Ok(keys)
+}
+
+/// Works like [`gossip_keys`], but returns no keys if gossip is not encrypted.
+pub(crate) async fn gossip_keys_if_encrypted(client: &Client) -> Result<Vec<String>, Failure> {
+    let info: AgentInfo = read(client, "/v1/agent/self").await?;
+    if info.stats.is_gossip_encrypted() {
+        gossip_keys(client).await
+    } else {
+        Ok(Vec::new())
+    }
 }
 
 pub(crate) async fn change_key(

@@ -12,6 +12,7 @@
 
 pub mod back;
 mod consul;
+mod consul_start;
 mod directory;
 mod fence;
 mod in_place;
@@ -20,6 +21,7 @@ pub mod machine;
 pub mod plan;
 mod roll_call;
 pub mod run;
+mod saved_commands;
 mod security;
 mod servers;
 mod shell;

@@ -21,7 +21,7 @@ pub(crate) const FLAG: Flag = Flag::text(
 );
 
 const LOCAL_SHELL: &str = "sh";
-const REMOTE_SHELL: &str = r#"ssh "$ADDRESS" sh"#;
+const REMOTE_SHELL: &str = r#"ssh -o ConnectTimeout=5 "$ADDRESS" sh"#;
 /// How long a script may take, which includes the time to type a password for ssh.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
 

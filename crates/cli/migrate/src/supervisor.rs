@@ -5,10 +5,9 @@
 //! program can run, whatever a supervisor does.
 
 use std::cell::RefCell;
-use std::fmt;
-use std::io;
 use std::process::Stdio;
 use std::time::Duration;
+use std::{fmt, io};
 
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -16,7 +15,8 @@ use tribune_cli_base::{Failure, Parsed, failed};
 
 use crate::shell::Shell;
 
-/// How long a stop command is waited for. Its process has been killed before, so it should be quick.
+/// How long a stop command is waited for. Its process has been killed before, so it should be
+/// quick.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SYSTEMD_START: &str = r#"systemctl reset-failed "$unit" 2>/dev/null
 systemctl enable --now --no-block "$unit""#;
 const SYSTEMD_STOP: &str = r#"systemctl disable --now "$unit""#;
-const SYSTEMD_CHECK: &str = r#"systemctl cat "$unit" >/dev/null"#;
+const SYSTEMD_SHOW: &str =
+    r#"systemctl show -p LoadState -p RequiredBy -p BoundBy -p ConsistsOf -p ExecStop "$unit""#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
@@ -38,6 +39,15 @@ pub(crate) struct Supervisor {
     /// The start commands that may still be running. One may wait until its agent is ready, which
     /// depends on later steps of the move.
     starts: RefCell<Vec<Start>>,
+}
+
+/// The properties of a systemd unit that matter for a move.
+#[derive(Default)]
+pub(crate) struct Unit {
+    /// The units that systemd stops together with this one.
+    pub dependents: Vec<String>,
+    /// True if the unit runs `consul leave` when it stops.
+    pub leaves_at_stop: bool,
 }
 
 struct Start {
@@ -70,20 +80,50 @@ impl Supervisor {
         }
     }
 
-    /// Fails if systemd is needed for `program`, and has no unit for it.
-    pub async fn check(&self, shell: &Shell, program: Program) -> Result<(), Failure> {
+    /// Fails if systemd is needed for `program`, and has no unit for it. Otherwise describes that
+    /// unit.
+    pub async fn check(&self, shell: &Shell, program: Program) -> Result<Unit, Failure> {
         if self.start_command.is_some() && self.stop_command.is_some() {
-            return Ok(());
+            return Ok(Unit::default());
         }
         let unit = program.name();
-        let checked = shell.run(&[("unit", unit)], SYSTEMD_CHECK).await;
-        checked.map(drop).map_err(|error| {
+        let no_unit = |reason: &dyn fmt::Display| {
             Failure::text(format!(
-                "systemd on {} has no unit {unit} ({error}). Create it, or give both \
-                 -start-command and -stop-command",
+                "systemd on {} has no usable unit {unit}.service ({reason}). Create it, or give \
+                 both -start-command and -stop-command",
                 shell.server
             ))
-        })
+        };
+        let shown = shell.run(&[("unit", unit)], SYSTEMD_SHOW).await;
+        let shown = shown.map_err(|error| no_unit(&error))?;
+        let mut found = Unit::default();
+        for (property, value) in shown.lines().filter_map(|line| line.split_once('=')) {
+            match property {
+                "LoadState" if value != "loaded" => return Err(no_unit(&value)),
+                "RequiredBy" | "BoundBy" | "ConsistsOf" => {
+                    found
+                        .dependents
+                        .extend(value.split_whitespace().map(str::to_owned));
+                }
+                "ExecStop" => found.leaves_at_stop |= value.contains(" leave"),
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// Makes sure that the supervisor runs `program`. The operator's command is skipped if the
+    /// program `is_running`, because it might start a second process.
+    pub async fn ensure_started(
+        &self,
+        shell: &Shell,
+        program: Program,
+        is_running: bool,
+    ) -> Result<(), Failure> {
+        if is_running && self.start_command.is_some() {
+            return Ok(());
+        }
+        self.start(shell, program).await
     }
 
     /// Requests a start, and does not wait for the agent. See [`Supervisor::failed_start`].

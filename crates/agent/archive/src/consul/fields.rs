@@ -119,16 +119,19 @@ pub(super) const CHECK: RecordFields = RecordFields(&[
          Definition.DockerContainerID Definition.Shell Definition.GRPC Definition.GRPCUseTLS
          Definition.AliasNode Definition.AliasService Definition.TTL",
     ),
+    // Consul 1.8 lacks these two, but they only repeat what the check's agent knows.
+    since(1, 8, "Interval Timeout"),
     since(
         1,
         11,
-        "Interval Timeout ExposedPort Definition.TLSServerName Definition.H2PING
+        "ExposedPort Definition.TLSServerName Definition.H2PING
          Definition.H2PingUseTLS",
     ),
-    since(1, 13, "Definition.DisableRedirects Definition.UDP"),
+    since(1, 12, "Definition.DisableRedirects"),
+    since(1, 13, "Definition.UDP"),
     since(1, 14, "Definition.OSService"),
     since(1, 17, "Definition.TCPUseTLS"),
-    since(1, 22, "Definition.SessionName"),
+    since(1, 21, "Definition.SessionName"),
 ]);
 
 pub(super) const PREPARED_QUERY: RecordFields = RecordFields(&[

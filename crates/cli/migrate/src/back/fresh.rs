@@ -69,7 +69,7 @@ pub(super) async fn find(
     report: &ModeReport,
     new_gossip_port: u16,
 ) -> Result<Servers, Failure> {
-    let old_servers = crate::run::old_servers(directory)?;
+    let old_servers = crate::run::last_move::old_servers(directory)?;
     // An error is expected if the servers are stopped or refuse the token.
     let members = consul::members(consul).await.unwrap_or_default();
     let new_servers: Servers = members

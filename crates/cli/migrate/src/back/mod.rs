@@ -13,6 +13,7 @@ mod decision;
 mod direct;
 mod driver;
 mod extra_file;
+mod fleet;
 mod fresh;
 mod marker;
 mod reach;
@@ -26,17 +27,16 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribune_api::operator::mode::{Mode, ModeReport};
-use tribune_archive::ConsulVersion;
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
-use tribune_sorted::SortedSet;
 
 use self::decision::{Contact, Halt, Progress};
 use self::extra_file::{Ports, Settings};
+use self::fleet::{oldest_consul_version, refuse_tribune_clients, show_losses};
 use crate::consul::{self, AgentInfo};
 use crate::directory::{self, Directory, EXTRA_FILE};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Servers};
@@ -84,8 +84,8 @@ If the command is interrupted, run it again to continue, or add -undo.
         Flag::bool(
             "force",
             "Continue even if Consul does not accept its configuration, or this machine cannot \
-             reach the gossip port that -prepare chose. With -undo: return to Tribune's servers even if Consul may have \
-             accepted writes, which are then lost.",
+             reach the gossip port that -prepare chose. With -undo: return to Tribune's \
+             servers even if Consul may have accepted writes, which are then lost.",
         ),
         Flag::text(
             "gossip-port",
@@ -335,30 +335,6 @@ async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Fai
         .await
 }
 
-/// Fails if any client agent runs Tribune, because such an agent cannot use Consul's servers.
-async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Result<(), Failure> {
-    let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
-    clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
-    if !clients.is_empty() {
-        // `clients` holds the Tribune agents that are not known as current servers. A failed server
-        // that was removed from the cluster may be among them. Only client agents block the
-        // migration, so leave out every member whose gossip role is that of a server.
-        for member in consul::members(&tribune.client).await? {
-            if member.is_server() {
-                clients.remove(&member.name);
-            }
-        }
-    }
-    if clients.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::text(format!(
-        "These client agents run Tribune, and cannot use Consul's servers: {}. Start Consul on \
-         them again first, or remove those that are gone with `tribune force-leave`",
-        listed(clients)
-    )))
-}
-
 /// Fails if any Consul server in Tribune's gossip pool is still running.
 async fn refuse_running_consul_servers(flags: &Parsed, report: &ModeReport) -> Result<(), Failure> {
     // Probe the servers directly, because gossip takes a few seconds to notice that one stopped.
@@ -371,26 +347,6 @@ async fn refuse_running_consul_servers(flags: &Parsed, report: &ModeReport) -> R
     Err(Failure::text(format!(
         "Stop these Consul servers in the pool first: {names}"
     )))
-}
-
-/// Returns the oldest Consul version that any of `members` runs. If none runs Consul, returns
-/// `ConsulVersion::NEWEST`, which supports every feature.
-fn oldest_consul_version(members: &[consul::Member], report: &ModeReport) -> ConsulVersion {
-    members
-        .iter()
-        .filter(|member| !report.tribune_agents.contains(&member.name))
-        .filter_map(|member| member.version().parse::<ConsulVersion>().ok())
-        .min()
-        .unwrap_or(ConsulVersion::NEWEST)
-}
-
-fn show_losses(console: &mut Console, losses: &[String]) {
-    if !losses.is_empty() {
-        console.line("Consul cannot store all of Tribune's data, or treats it differently:");
-    }
-    for loss in losses {
-        console.line(&format!("  - {loss}"));
-    }
 }
 
 /// `migrate back -prepare`: checks that the migration can begin, and lists the data that Consul
@@ -415,7 +371,7 @@ async fn prepare(
     refuse_running_consul_servers(flags, report).await?;
 
     let id = uuid::Uuid::new_v4().simple().to_string();
-    let old_data_dir = crate::run::old_data_dir(directory)?;
+    let old_data_dir = crate::run::last_move::old_data_dir(directory)?;
     let data_dir = match (flags.given("data-dir"), old_data_dir) {
         (Some(path), _) => path.to_owned(),
         (None, Some(old)) => format!("{}/back-{id:.8}", old.trim_end_matches('/')),
@@ -431,7 +387,7 @@ async fn prepare(
 
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
-    let old_addresses = crate::run::old_gossip_addresses(directory)?;
+    let old_addresses = crate::run::last_move::old_gossip_addresses(directory)?;
     let old_ports = old_addresses.iter().map(SocketAddr::port);
     let used_ports = old_ports
         .chain(members.iter().map(|member| member.port))
@@ -482,7 +438,7 @@ async fn announce_old_servers_stopped(
     // The request that sets Tribune's mode also tells the agents which Consul servers have stopped.
     // Only that second effect is needed here, because the mode is `Serving` already.
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    match crate::run::last_stop_ms(directory)? {
+    match crate::run::last_move::last_stop_ms(directory)? {
         // Gossip does not list the old Consul servers, so their stop was not announced just now.
         // Return the time of the earlier announcement, which `migrate run` has saved.
         Some(last_stop_ms) if report.consul_servers.is_empty() => Ok(last_stop_ms),
@@ -585,7 +541,7 @@ async fn undo(
     // the gossip pool since, counting from that time would make the wait too short. Delete the
     // saved time, so that the next `migrate back` waits for the full delay.
     if contact != Contact::Apart || flags.bool("force") {
-        crate::run::forget_last_stop(directory)?;
+        crate::run::last_move::forget_last_stop(directory)?;
     }
     // Once the data has been copied to Consul, `migrate back -undo` may refuse to run if Consul's
     // servers do not answer, since they may have accepted writes. We are about to stop those

@@ -8,7 +8,7 @@
 //! Source: Consul 2.1 documentation, "Disaster recovery"; runs of Consul 1.8.7.
 
 use serde::{Deserialize, Serialize};
-use tribune_config::in_place::FENCE_FILE;
+use tribune_config::in_place::PEERS_FILE;
 
 use crate::shell::{Shell, ShellError};
 
@@ -25,8 +25,17 @@ pub(crate) struct ServerDir {
     pub pid: Option<i32>,
     /// The program of that process, or an empty string.
     pub program: String,
+    /// The user and group of that process, or else of the directory `raft`.
+    pub user: User,
     /// The server's node id, which is also its id in Raft.
     pub node_id: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct User {
+    pub uid: u32,
+    pub gid: u32,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,8 +43,8 @@ pub(crate) enum FenceError {
     #[error(transparent)]
     Shell(#[from] ShellError),
     #[error(
-        "the shell finds no data directory of this Consul server. It must run as root, on the \
-         machine or in the container of that server"
+        "the shell finds no data directory of this Consul server, or several. It must run as \
+         root, on the machine or in the container of that server"
     )]
     NotFound,
     #[error("another move has fenced it, and that move may still be running ({0})")]
@@ -51,20 +60,38 @@ pub(crate) async fn find(
     node_id: &str,
     hint: &str,
 ) -> Result<ServerDir, FenceError> {
+    choose(list(shell, hint).await?, node_id).ok_or(FenceError::NotFound)
+}
+
+/// Finds the data directory of a running server. If the machine has only one, its `node-id` file is
+/// ignored, because the configuration may override it. The caller must check the server's identity.
+pub(crate) async fn find_running(shell: &Shell, node_id: &str) -> Result<ServerDir, FenceError> {
+    let no_hint = "";
+    let mut candidates = list(shell, no_hint).await?;
+    if let [only] = &mut candidates[..] {
+        only.node_id.clear();
+    }
+    choose(candidates, node_id).ok_or(FenceError::NotFound)
+}
+
+/// Lists the data directories of the servers on a machine.
+pub(crate) async fn list(shell: &Shell, hint: &str) -> Result<Vec<ServerDir>, FenceError> {
     let output = shell
         .run(&[("hint", hint)], include_str!("find.sh"))
         .await?;
-    choose(&output, node_id).ok_or(FenceError::NotFound)
+    Ok(output.lines().filter_map(parse_line).collect())
 }
 
-/// Chooses the directory that has `node_id`, or else the only one that has no node id, as for a
-/// server that gets its id from its configuration.
-fn choose(output: &str, node_id: &str) -> Option<ServerDir> {
-    let mut candidates: Vec<_> = output.lines().filter_map(parse_line).collect();
-    if let Some(found) = candidates.iter().find(|dir| dir.node_id == node_id) {
-        return Some(found.clone());
+/// Chooses the only directory that has `node_id`. If none has, chooses the only one without a node
+/// id, as for a server that gets its id from its configuration.
+fn choose(mut candidates: Vec<ServerDir>, node_id: &str) -> Option<ServerDir> {
+    let has_match = candidates.iter().any(|dir| dir.node_id == node_id);
+    let wanted = if has_match { node_id } else { "" };
+    candidates.retain(|dir| dir.node_id == wanted);
+    // The hint may be another path to the directory that a process has open.
+    if candidates.iter().any(|dir| dir.pid.is_some()) {
+        candidates.retain(|dir| dir.pid.is_some());
     }
-    candidates.retain(|dir| dir.node_id.is_empty());
     let first = candidates.first()?;
     let is_unique = candidates.iter().all(|other| other.path == first.path);
     is_unique.then(|| ServerDir {
@@ -75,11 +102,17 @@ fn choose(output: &str, node_id: &str) -> Option<ServerDir> {
 
 /// Parses one line of the output of `find.sh`.
 fn parse_line(line: &str) -> Option<ServerDir> {
-    let mut fields = line.strip_prefix("server\t")?.splitn(4, '\t');
+    let mut fields = line.strip_prefix("server\t")?.splitn(5, '\t');
+    let pid = fields.next()?.parse().ok();
+    let (uid, gid) = fields.next()?.split_once(' ')?;
     Some(ServerDir {
-        pid: fields.next()?.parse().ok(),
+        pid,
+        user: User {
+            uid: uid.parse().ok()?,
+            gid: gid.parse().ok()?,
+        },
         program: fields.next()?.trim_end_matches(" (deleted)").to_owned(),
-        node_id: fields.next()?.trim().to_owned(),
+        node_id: fields.next()?.trim().to_lowercase(),
         path: fields.next()?.to_owned(),
     })
 }
@@ -137,7 +170,7 @@ pub(crate) async fn remove(
 
 impl ServerDir {
     pub fn fence_file(&self) -> String {
-        format!("{}/{FENCE_FILE}", self.path)
+        format!("{}/{PEERS_FILE}", self.path)
     }
 }
 
@@ -219,13 +252,23 @@ mod tests {
 
     #[test]
     fn the_node_id_decides_between_several_servers() {
-        let path = |output, node_id| choose(output, node_id).map(|dir| dir.path);
-        let output = "Welcome\nserver\t1\tconsul\ta\t/a\nserver\t2\tconsul\tb\t/b\nserver\t3\tconsul\t\t/c\n";
+        let path = |output: &str, node_id| {
+            let candidates = output.lines().filter_map(parse_line).collect();
+            choose(candidates, node_id).map(|dir| dir.path)
+        };
+        let output = "Welcome\n\
+            server\t1\t0 0\tconsul\ta\t/a\n\
+            server\t2\t0 0\tconsul\tb\t/b\nserver\t3\t0 0\tconsul\t\t/c\n";
         assert_eq!(path(output, "b").unwrap(), "/b");
         assert_eq!(path(output, "c").unwrap(), "/c");
-        assert_eq!(path("server\t1\tconsul\ta\t/a\n", "b"), None);
+        let look_alike = "server\t1\t0 0\tconsul\ta\t/a\nserver\t2\t7 7\tsh\ta\t/tmp/a\n";
+        assert_eq!(path(look_alike, "a"), None);
+        assert_eq!(path("server\t1\t0 0\tconsul\ta\t/a\n", "b"), None);
         assert_eq!(
-            path("server\t1\tconsul\t\t/a\nserver\t2\tconsul\t\t/b\n", "b"),
+            path(
+                "server\t1\t0 0\tconsul\t\t/a\nserver\t2\t0 0\tconsul\t\t/b\n",
+                "b"
+            ),
             None
         );
     }

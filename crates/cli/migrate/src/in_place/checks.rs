@@ -4,6 +4,7 @@
 //! Invariant: nothing is stopped, and nothing but temporary files is written on the servers.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tribune_api::operator::RaftServer;
 use tribune_cli_base::{Console, Failure, Parsed, failed};
@@ -14,17 +15,20 @@ use tribune_ordering::Order as _;
 use super::journal::{Journal, Server, Stage};
 use crate::directory::Directory;
 use crate::join::join_all;
-use crate::machine::connection::Machine;
+use crate::machine::connection::{Machine, NO_MOVE};
 use crate::machine::protocol::{Inspection, Task};
 use crate::plan::findings::{self, Finding, Severity};
 use crate::plan::rehearsal::{self, Rehearsal};
+use crate::plan::report;
 use crate::plan::survey::Survey;
 use crate::security::{self, SecuritySettings};
 use crate::servers::Routes;
 use crate::shell::{Shell, Shells};
-use crate::supervisor::{Program, Supervisor};
-use crate::{consul, fence, listed, plan};
+use crate::supervisor::{Program, Supervisor, Unit};
+use crate::{consul, fence, listed};
 
+/// An estimate of how long several new servers need to find each other and elect a leader.
+const FORMATION_TIME: Duration = Duration::from_secs(1);
 const SECURITY_ADVICE: &str = "Tribune gets its settings from Consul's files and flags, which \
     differ from what the running servers use. Correct the files, or restart Consul.";
 
@@ -37,6 +41,12 @@ struct Checked {
     rehearsal: Option<Rehearsal>,
 }
 
+struct CheckedServer {
+    server: Server,
+    inspection: Inspection,
+    consul_unit: Unit,
+}
+
 /// `migrate plan -in-place`: prints all findings.
 pub(crate) async fn plan(
     console: &mut Console,
@@ -45,11 +55,11 @@ pub(crate) async fn plan(
 ) -> Result<(), Failure> {
     let api = console.client(flags)?;
     let checked = check(flags, directory, &api).await?;
-    plan::show_datacenter(console, &checked.survey);
+    report::show_datacenter(console, &checked.survey);
     if let Some(rehearsal) = &checked.rehearsal {
-        plan::show_rehearsal(console, rehearsal);
+        report::show_rehearsal(console, rehearsal);
     }
-    plan::conclude(console, &checked.findings)
+    report::conclude(console, &checked.findings)
 }
 
 /// Returns the journal of a new move, unless something must be changed first.
@@ -74,36 +84,41 @@ pub(super) async fn before_move(
         ));
     }
 
-    // With an entry after the newest snapshot, the move can verify that the log has been read.
-    consul::allow_snapshot(api).await;
     let alive = checked.survey.clients().filter(|agent| agent.is_alive());
     Ok(Journal {
         move_id: format!("{:.8}", uuid::Uuid::new_v4().simple().to_string()),
         stage: Stage::Preparing,
         servers: checked.servers,
         agents: alive.map(|agent| agent.name.clone()).collect(),
-        passed_index: rehearsal.report.index,
+        snapshot_index: 0,
         has_invalid_keys: !rehearsal.usage.invalid_keys.is_empty(),
-        paused_ms: 0,
     })
 }
 
 async fn check(flags: &Parsed, directory: &Directory, api: &Client) -> Result<Checked, Failure> {
     let routes = Routes::new(api.clone(), flags);
-    let survey = Survey::read(&routes).await?;
+    let mut survey = Survey::read(&routes).await.map_err(|failure| {
+        let reason = failure.text.unwrap_or_default();
+        Failure::multiline(format!(
+            "{reason}.\nIf a move was interrupted, continue or undo it in its own directory"
+        ))
+    })?;
     if !survey.entry.config.server {
         return Err(Failure::text(format!(
             "{} is a client agent. For a move in place, -http-addr must name a server",
             consul::address(api)
         )));
     }
+    survey.read_gossip_keys(api).await?;
     let mut found = findings::of_datacenter(&survey);
     found.extend(of_other_members(&survey));
 
-    // This comes before the servers' own rehearsals, because it leaves a snapshot on a server.
     let datacenter = &survey.entry.config.datacenter;
     let rehearsal = match rehearsal::rehearse(api, directory, datacenter).await {
-        Ok(rehearsal) => {
+        Ok(mut rehearsal) => {
+            if survey.raft.servers.len() > 1 {
+                rehearsal.switch_time += FORMATION_TIME;
+            }
             found.extend(findings::of_restore(&rehearsal.report));
             found.extend(findings::of_gap(&rehearsal.usage, rehearsal.gap()));
             found.extend(findings::of_data(&rehearsal.usage, &survey));
@@ -118,12 +133,23 @@ async fn check(flags: &Parsed, directory: &Directory, api: &Client) -> Result<Ch
     let shells = Shells::new(flags);
     let supervisor = Supervisor::new(flags);
     let running = security::read(&routes, &survey.servers()).await;
+    let archive = rehearsal.as_ref().map(|rehearsal| &rehearsal.archive[..]);
     let checks = survey.raft.servers.iter();
-    let checks = checks.map(|server| check_server(server, &shells, &supervisor));
+    let checks = checks.map(|server| check_server(server, &shells, &supervisor, archive));
     let mut servers = Vec::new();
     for checked in join_all(checks).await {
         match checked {
-            Ok((server, inspection)) => {
+            Ok(CheckedServer {
+                server,
+                inspection,
+                consul_unit,
+            }) => {
+                // Such a server could not take its own place, so `-force` must not get past this.
+                if let Some(finding) = of_identity(&server.name, &inspection, &survey) {
+                    found.push(finding);
+                    continue;
+                }
+                found.extend(of_unit(&server.name, &consul_unit));
                 found.extend(of_settings(&server.name, &inspection, &running));
                 servers.push(server);
             }
@@ -167,14 +193,15 @@ async fn check_server(
     server: &RaftServer,
     shells: &Shells,
     supervisor: &Supervisor,
-) -> Result<(Server, Inspection), Failure> {
+    archive: Option<&[u8]>,
+) -> Result<CheckedServer, Failure> {
     let address: SocketAddr = server
         .address
         .parse()
         .map_err(failed(format!("{} has an invalid address", server.node)))?;
     let shell = shells.on(&server.node, address.ip());
     let dir = find_running_consul(&shell, &server.id).await?;
-    let machine = Machine::new(shell, &dir.path);
+    let machine = Machine::new(shell, dir.clone(), NO_MOVE);
     let status = machine.status().await?;
     if status.is_fenced || status.handover.is_some() {
         return Err(machine.failure(
@@ -186,26 +213,78 @@ async fn check_server(
         .ok_or_else(|| machine.failure("Consul is not running"))?;
     let inspection = machine.inspect(pid).await?;
     let consul = inspection.program.clone();
-    let rehearsed = machine
-        .perform(Task::RehearseRecovery(consul.clone()))
-        .await;
-    machine.perform(Task::TidyIfUnused).await?;
-    rehearsed?;
-    for program in [Program::Consul, Program::Tribune] {
-        supervisor.check(&machine.shell, program).await?;
+    if let Some(archive) = archive {
+        let task = Task::RehearseRecovery(consul.clone());
+        let rehearsed = machine.send_archive(task, archive).await;
+        machine.perform(Task::DeleteWorkDirIfEmpty).await?;
+        rehearsed?;
     }
+    supervisor.check(&machine.shell, Program::Tribune).await?;
+    let consul_unit = supervisor.check(&machine.shell, Program::Consul).await?;
     let server = Server {
         name: server.node.clone(),
         address,
         dir,
         consul,
     };
-    Ok((server, inspection))
+    Ok(CheckedServer {
+        server,
+        inspection,
+        consul_unit,
+    })
+}
+
+/// Reports files that would give a server another identity than it has in the pool, as when they
+/// were edited after Consul started.
+fn of_identity(name: &str, inspection: &Inspection, survey: &Survey) -> Option<Finding> {
+    let member = survey.agents().find(|member| member.name == name)?;
+    let files = &inspection.identity;
+    let differences = [
+        ("node name", files.name != name),
+        (
+            "datacenter",
+            files.datacenter != survey.entry.config.datacenter,
+        ),
+        (
+            "server address",
+            files.server_address != member.raft_address(),
+        ),
+        (
+            "gossip address",
+            files.gossip_address != member.gossip_address(),
+        ),
+        (
+            "gossip key",
+            !inspection.has_gossip_key(survey.gossip_keys.first()),
+        ),
+    ];
+    let (what, _) = differences.into_iter().find(|(_, differs)| *differs)?;
+    Some(Finding::change(format!(
+        "The files of {name} would give it another {what} than it has now. Correct them."
+    )))
+}
+
+fn of_unit(server: &str, unit: &Unit) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if !unit.dependents.is_empty() {
+        found.push(Finding::change(format!(
+            "On {server}, systemd would stop these units together with Consul: {}. In them, \
+             replace Requires=, BindsTo= or PartOf=consul.service with After=consul.service \
+             tribune.service.",
+            listed(&unit.dependents)
+        )));
+    }
+    if unit.leaves_at_stop {
+        found.push(Finding::change(format!(
+            "On {server}, consul.service runs `consul leave` when it stops, which could later \
+             shut Tribune down. Remove that ExecStop= line, and run `systemctl daemon-reload`."
+        )));
+    }
+    found
 }
 
 async fn find_running_consul(shell: &Shell, node_id: &str) -> Result<fence::ServerDir, Failure> {
-    let no_hint = "";
-    fence::find(shell, node_id, no_hint).await.map_err(|error| {
+    fence::find_running(shell, node_id).await.map_err(|error| {
         Failure::text(format!(
             "Cannot find Consul on {}: {error}. A move in place needs Linux, and a root shell on \
              each server (see -shell-command)",

@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use tribune_cli_base::Failure;
 use tribune_config::in_place::ConsulProgram;
 
+use crate::directory::Directory;
 use crate::fence::ServerDir;
 
 pub(super) const JOURNAL: &str = "in-place.journal";
@@ -18,11 +20,9 @@ pub(super) struct Journal {
     pub servers: Vec<Server>,
     /// The client agents that were alive before the move.
     pub agents: Vec<String>,
-    /// An index that Consul's log had passed before the pause.
-    pub passed_index: u64,
+    /// The index of the snapshot that every server got before the pause.
+    pub snapshot_index: u64,
     pub has_invalid_keys: bool,
-    /// When the pause began.
-    pub paused_ms: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,11 +40,11 @@ pub(super) struct Server {
 pub(super) enum Stage {
     /// Consul still serves, but may be fenced.
     Preparing,
-    /// Consul's servers may have been stopped.
+    /// Consul's servers may have been stopped. Only they know whether Tribune may have served.
     Paused,
-    /// Tribune may have been told to accept writes, so the move cannot be undone any more.
-    Switching,
-    Complete,
-    /// Some servers may have returned to Consul, so the move cannot be continued any more.
-    Undoing,
+}
+
+/// Deletes the journal of a move that `migrate back` has reversed.
+pub(crate) fn forget(directory: &Directory) -> Result<(), Failure> {
+    directory.remove(JOURNAL)
 }

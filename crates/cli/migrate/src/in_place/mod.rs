@@ -1,57 +1,40 @@
 //! `migrate run -in-place` replaces Consul with Tribune on each server's own machine. See ADR 49.
 //!
-//! `checks` decides whether the move can begin. `cutover` fences Consul, starts Tribune's agents,
-//! which wait, and then switches. `undo` returns to Consul, as long as Tribune cannot have served.
+//! `checks` decides whether the move can begin. `preparation` fences Consul and starts Tribune's
+//! agents, which wait. `cutover` stops Consul and switches. `undo` returns to Consul instead, and
+//! `decision` makes sure that only one of those two happens.
+//!
 //! This file chooses among them by the journal, so that an interrupted command can be run again.
 
 mod checks;
+mod context;
 mod cutover;
-mod journal;
+mod decision;
+pub(crate) mod journal;
+mod preparation;
 mod undo;
-
-use std::time::Duration;
 
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
-use tribune_client::Client;
 
 pub(crate) use self::checks::plan;
+use self::context::Move;
+use self::decision::Tally;
 use self::journal::{JOURNAL, Journal, Stage};
 use crate::directory::Directory;
-use crate::interruptible;
-use crate::machine::connection::Machine;
-use crate::shell::Shells;
-use crate::supervisor::Supervisor;
+use crate::machine::protocol::Decision;
 use crate::target::Tribune;
+use crate::{interruptible, saved_commands};
 
 pub(crate) const FLAG: Flag = Flag::bool(
     "in-place",
     "Replace Consul with Tribune on each server's own machine. -http-addr must name a server.",
 );
 
-/// A move in place that has passed its checks.
-struct Move<'a> {
-    directory: &'a Directory,
-    journal: Journal,
-    /// The machine of each server in the journal, in the same order.
-    machines: Vec<Machine>,
-    supervisor: Supervisor,
-    /// The HTTP API of one server. It is Consul's before the switch, and Tribune's afterwards.
-    api: Client,
-    /// How long to wait for each step.
-    time_max: Duration,
-}
-
-/// True if `directory` has an unfinished move in place, which `migrate run` then continues or undoes
-/// even without `-in-place`.
+/// True if `directory` has an unfinished move in place, which `migrate run` then continues or
+/// undoes even without `-in-place`.
 pub(crate) fn is_under_way(directory: &Directory) -> Result<bool, Failure> {
-    let journal = directory.load::<Journal>(JOURNAL)?;
-    Ok(journal.is_some_and(|journal| journal.stage != Stage::Complete))
-}
-
-/// Deletes the journal of a move that `migrate back` has reversed.
-pub(crate) fn forget(directory: &Directory) -> Result<(), Failure> {
-    directory.remove(JOURNAL)
+    Ok(directory.load::<Journal>(JOURNAL)?.is_some())
 }
 
 pub(crate) fn run(
@@ -60,22 +43,22 @@ pub(crate) fn run(
     directory: &Directory,
 ) -> Result<(), Failure> {
     crate::back::refuse_if_under_way(directory)?;
+    let flags = &saved_commands::complete(flags, directory)?;
     let api = console.client(flags)?;
-    let journal = directory.load::<Journal>(JOURNAL)?;
-    let unfinished = journal.filter(|journal| journal.stage != Stage::Complete);
+    let unfinished = directory.load::<Journal>(JOURNAL)?;
     runtime()?.block_on(async {
         match unfinished {
             Some(journal) => {
-                let mut earlier = Move::new(flags, directory, journal, api.clone())?;
+                let earlier = Move::new(flags, directory, journal, api.clone())?;
                 if flags.bool("undo") {
-                    return undo::run(console, &mut earlier).await;
+                    return undo::run(console, &earlier, flags.bool("force")).await;
                 }
-                if matches!(earlier.journal.stage, Stage::Paused | Stage::Switching) {
+                if earlier.journal.stage == Stage::Paused {
                     console.line("Continuing the move");
                     return complete(console, flags, earlier).await;
                 }
                 console.line("Cleaning up after an interrupted attempt");
-                undo::run(console, &mut earlier).await?;
+                undo::run(console, &earlier, undo::UNFORCED).await?;
             }
             None if flags.bool("undo") => return undo::without_journal(console, &api).await,
             None => {}
@@ -86,6 +69,7 @@ pub(crate) fn run(
         }
         console.line("Checking the servers");
         let journal = checks::before_move(console, flags, directory, &api).await?;
+        saved_commands::save(flags, directory)?;
         directory.store(JOURNAL, &journal)?;
         complete(console, flags, Move::new(flags, directory, journal, api)?).await
     })
@@ -97,25 +81,30 @@ async fn complete(
     flags: &Parsed,
     mut this: Move<'_>,
 ) -> Result<(), Failure> {
-    let Err(failure) = interruptible(cutover::run(console, flags, &mut this)).await else {
-        return verify_agents(console, flags, &mut this).await;
+    let steps = async {
+        if this.journal.stage == Stage::Preparing {
+            preparation::run(console, flags, &mut this).await?;
+        }
+        cutover::run(console, &this).await
     };
-    let reason = failure.text.unwrap_or_default();
-    if this.journal.stage == Stage::Switching {
-        return Err(Failure::multiline(format!(
-            "{reason}.\nThe move is not complete, and Tribune may have accepted writes. Make sure \
-             that Tribune runs on all servers, and run this command again"
-        )));
+    let Err(failure) = interruptible(steps).await else {
+        return verify_agents(console, flags, &this).await;
+    };
+    console.error_lines(&failure.text.unwrap_or_default());
+    if Tally::read(&this.machines).await.outcome() == Some(Decision::Switch) {
+        return Err(Failure::text(
+            "The move is not complete, and Tribune may have accepted writes. Make sure that \
+             Tribune runs on the servers, and run this command again",
+        ));
     }
-    console.error_lines(&reason);
-    undo::run(console, &mut this).await?;
+    undo::run(console, &this, undo::UNFORCED).await?;
     Err(Failure::text("The move has failed, and was undone"))
 }
 
 async fn verify_agents(
     console: &mut Console,
     flags: &Parsed,
-    this: &mut Move<'_>,
+    this: &Move<'_>,
 ) -> Result<(), Failure> {
     let tribune = Tribune::new(this.api.clone()).with_retries(this.time_max);
     interruptible(async {
@@ -123,45 +112,7 @@ async fn verify_agents(
         crate::run::arrival::verify(console, flags, &tribune, &this.api, &this.journal.agents).await
     })
     .await?;
-    this.set_stage(Stage::Complete)?;
+    this.directory.remove(JOURNAL)?;
     console.line("Tribune's servers serve the datacenter, and Consul's are fenced.");
     Ok(())
-}
-
-impl<'a> Move<'a> {
-    fn new(
-        flags: &Parsed,
-        directory: &'a Directory,
-        journal: Journal,
-        api: Client,
-    ) -> Result<Move<'a>, Failure> {
-        let shells = Shells::new(flags);
-        let machines = journal.servers.iter().map(|server| {
-            let shell = shells.on(&server.name, server.address.ip());
-            Machine::new(shell, &server.dir.path)
-        });
-        let is_manual = false;
-        Ok(Move {
-            directory,
-            machines: machines.collect(),
-            journal,
-            supervisor: Supervisor::new(flags),
-            api,
-            time_max: crate::timeout(flags, is_manual)?,
-        })
-    }
-
-    fn servers(&self) -> impl Iterator<Item = (&journal::Server, &Machine)> {
-        self.journal.servers.iter().zip(&self.machines)
-    }
-
-    /// Saves the new stage. It takes effect only if it has reached the disk.
-    fn set_stage(&mut self, stage: Stage) -> Result<(), Failure> {
-        let earlier = std::mem::replace(&mut self.journal.stage, stage);
-        let stored = self.directory.store(JOURNAL, &self.journal);
-        if stored.is_err() {
-            self.journal.stage = earlier;
-        }
-        stored
-    }
 }

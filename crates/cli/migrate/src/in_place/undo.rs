@@ -1,87 +1,105 @@
 //! Gives up a move in place: removes Tribune from each server, and lets Consul start again with its
 //! own, unchanged data.
 //!
-//! Invariant: this happens only while Tribune cannot have accepted a write, and it touches only
-//! what this move has placed on a server.
+//! Invariant: unless it is forced, this happens only if Tribune cannot have accepted a write. It
+//! touches only what this move has placed on a server, and needs no free disk space.
 
 use tribune_cli_base::{Console, Failure, failed};
 use tribune_client::Client;
-use tribune_config::in_place::Phase;
 
-use super::Move;
-use super::journal::{JOURNAL, Server, Stage};
+use super::context::Move;
+use super::decision::Tally;
+use super::journal::{JOURNAL, Stage};
 use crate::join::join_all;
 use crate::machine::connection::Machine;
-use crate::machine::protocol::Task;
+use crate::machine::protocol::{Decision, Task};
 use crate::supervisor::Program;
 use crate::target::Tribune;
-use crate::{consul, fence};
+use crate::{consul, consul_start};
+
+pub(super) const UNFORCED: bool = false;
 
 const HAS_SERVED: &str = "Tribune may have accepted writes, which Consul's old data lacks. Run \
-    this command without -undo to finish the move, and then use `tribune migrate back`";
+    this command without -undo to finish the move, and then use `tribune migrate back`. If \
+    Tribune cannot be made to run, add -force: Consul then serves without those writes";
 
-pub(super) async fn run(console: &mut Console, this: &mut Move<'_>) -> Result<(), Failure> {
-    if this.journal.stage == Stage::Switching || has_any_served(this).await {
-        return Err(Failure::text(HAS_SERVED));
-    }
-    let had_paused = this.journal.stage != Stage::Preparing;
-    // A move that has not paused is never continued. A full disk must not block the undo either: a
-    // move that is continued by mistake fails for lack of its handovers.
-    if had_paused && let Err(failure) = this.set_stage(Stage::Undoing) {
-        console.error(&failure.text.unwrap_or_default());
+pub(super) async fn run(
+    console: &mut Console,
+    this: &Move<'_>,
+    is_forced: bool,
+) -> Result<(), Failure> {
+    let tally = Tally::propose(&this.machines, Decision::Undo).await;
+    let may_have_served = tally.outcome() != Some(Decision::Undo);
+    match tally.outcome() {
+        Some(Decision::Switch) if !is_forced => return Err(Failure::text(HAS_SERVED)),
+        None if !is_forced => {
+            return Err(incomplete(
+                "Too few servers answer to tell whether Tribune has served",
+                &tally.errors,
+            ));
+        }
+        _ => {}
     }
 
     console.line("Returning to Consul");
-    let mut failures = Vec::new();
-    for restored in join_all(this.servers().map(|server| restore_consul(this, server))).await {
-        failures.extend(restored.err().and_then(|failure| failure.text));
-    }
-    if !failures.is_empty() {
-        return Err(Failure::multiline(format!(
-            "{}.\nThe undo is not complete. Run this command again with -undo",
-            failures.join(".\n")
-        )));
-    }
-    if had_paused {
-        tokio::select! {
-            led = consul::await_leader(&this.api, this.time_max) => led?,
-            failure = this.supervisor.failed_start() => return Err(failure),
-        }
+    let returns = this
+        .machines
+        .iter()
+        .map(|machine| restore_consul(this, machine, may_have_served));
+    let results = join_all(returns).await;
+    let errors: Vec<_> = results
+        .into_iter()
+        .filter_map(|result| result.err()?.text)
+        .collect();
+    let has_quorum = 2 * errors.len() < this.machines.len();
+    if this.journal.stage == Stage::Paused && has_quorum {
+        consul_start::await_leader(&this.api, &this.machines, &this.supervisor, this.time_max)
+            .await?;
         console.line("Consul's servers serve the datacenter again.");
-    } else {
+    }
+    if !errors.is_empty() {
+        return Err(incomplete(
+            "Some servers have not returned to Consul",
+            &errors,
+        ));
+    }
+    if this.journal.stage == Stage::Preparing {
         console.line("This move has stopped no server, and has left nothing behind.");
     }
     this.directory.remove(JOURNAL)
 }
 
-/// Asks the servers, because the journal may be an outdated copy.
-async fn has_any_served(this: &Move<'_>) -> bool {
-    let statuses = join_all(this.machines.iter().map(Machine::status)).await;
-    let mut handovers = statuses
-        .into_iter()
-        .flatten()
-        .filter_map(|status| status.handover);
-    handovers.any(|found| found.move_id == this.journal.move_id && found.phase >= Phase::Serve)
+fn incomplete(problem: &str, errors: &[String]) -> Failure {
+    Failure::multiline(format!(
+        "{}.\n{problem}. Repair that, and run this command again with -undo",
+        errors.join(".\n")
+    ))
 }
 
+/// Returns one server to Consul. If Tribune `may_have_served`, its data is kept.
 async fn restore_consul(
     this: &Move<'_>,
-    (server, machine): (&Server, &Machine),
+    machine: &Machine,
+    may_have_served: bool,
 ) -> Result<(), Failure> {
-    let move_id = &this.journal.move_id;
     let handover = machine.status().await?.handover;
-    if handover.is_some_and(|handover| handover.move_id == *move_id) {
+    if handover.is_some_and(|handover| handover.move_id == this.journal.move_id) {
+        machine.perform(Task::Abandon).await?;
         machine.stop_tribune(&this.supervisor).await?;
-        machine.perform(Task::RemoveTribune).await?;
+        let keeps_copy = may_have_served;
+        machine.perform(Task::RemoveTribune { keeps_copy }).await?;
     }
-    let removed = fence::remove(&machine.shell, &server.dir, move_id).await;
-    removed.map_err(|error| machine.failure(format!("cannot remove the fence: {error}")))?;
+    machine.remove_fence().await?;
 
     let status = machine.status().await?;
-    if status.is_consul_running || status.is_fenced {
+    let belongs_to_other_move = status.is_fenced;
+    let was_never_stopped = this.journal.stage == Stage::Preparing && status.is_consul_running;
+    if belongs_to_other_move || was_never_stopped {
         return Ok(());
     }
-    this.supervisor.start(&machine.shell, Program::Consul).await
+    this.supervisor
+        .ensure_started(&machine.shell, Program::Consul, status.is_consul_running)
+        .await
 }
 
 /// Handles `-undo` in a directory that has no unfinished move in place.

@@ -1,8 +1,7 @@
 //! Sends requests to `migrate machine` on a server. One shell stays open for all of them, so that
-//! no login delays a step while writes are paused.
+//! they need no further login while writes are paused.
 
-use std::cell::RefCell;
-use std::path::PathBuf;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -10,27 +9,47 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::timeout;
 use tribune_cli_base::Failure;
-use tribune_config::in_place::Phase;
 
 use super::protocol::{
     DirStatus, GREETING, Inspection, LINE_BYTES_MAX, Request, RequestFrame, Response, Task, VERSION,
 };
+use crate::fence::{self, ServerDir};
 use crate::shell::{Shell, quoted};
 use crate::supervisor::{Program, Supervisor};
 
 /// How long a request may take, in addition to any wait that it asks for. The slowest ones read all
 /// of the cluster's data.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
+/// A machine that has been reached before counts as lost after this long without a sign of life.
+/// Writes may be paused meanwhile.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
+const LOST: &str = "the machine has stopped answering";
+/// An archive is sent in parts of this size, each of which must arrive within `SILENCE_MAX`.
+const PART_BYTES: usize = 64 << 10;
 /// How many lines a login may print before the greeting.
 const BANNER_LINES_MAX: usize = 1000;
 const ERROR_OUTPUT_BYTES_MAX: u64 = 4096;
 
+/// Stands for the id of a move in tasks that only look at a server.
+pub(crate) const NO_MOVE: &str = "";
+
 /// The machine of one server, with the data directory of its Consul server.
 pub(crate) struct Machine {
     pub shell: Shell,
-    dir: PathBuf,
+    dir: ServerDir,
+    move_id: String,
     /// `None` before the first request, during a request, and after one was cut short.
     connection: RefCell<Option<Connection>>,
+    contact: Cell<Contact>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    /// The first login may take long, because it may ask for a password.
+    NotYet,
+    Reached,
+    /// All further requests fail at once, so that the other servers need not wait.
+    Lost,
 }
 
 struct Connection {
@@ -40,11 +59,13 @@ struct Connection {
 }
 
 impl Machine {
-    pub fn new(shell: Shell, dir: &str) -> Machine {
+    pub fn new(shell: Shell, dir: ServerDir, move_id: &str) -> Machine {
         Machine {
             shell,
-            dir: dir.into(),
+            dir,
+            move_id: move_id.to_owned(),
             connection: RefCell::default(),
+            contact: Cell::new(Contact::NotYet),
         }
     }
 
@@ -57,26 +78,51 @@ impl Machine {
         Failure::of_error(&format!("On {}", self.name()), &problem)
     }
 
-    pub async fn inspect(&self, pid: i32) -> Result<Inspection, Failure> {
-        let dir = self.dir.clone();
-        self.call(Request::Inspect { pid, dir }, &[]).await
+    /// Fences Consul, or verifies that this move has fenced it.
+    pub async fn place_fence(&self) -> Result<(), Failure> {
+        let placed = fence::place(&self.shell, &self.dir, &self.move_id).await;
+        placed.map_err(|error| self.failure(format!("cannot fence Consul: {error}")))
     }
 
-    pub async fn kill(&self, pid: i32) -> Result<(), Failure> {
-        self.call(Request::Kill { pid }, &[]).await
+    pub async fn require_fence(&self) -> Result<(), Failure> {
+        match fence::is_placed(&self.shell, &self.dir, &self.move_id).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(self.failure("Consul's fence has been removed")),
+            Err(error) => Err(self.failure(error)),
+        }
+    }
+
+    pub async fn remove_fence(&self) -> Result<(), Failure> {
+        let removed = fence::remove(&self.shell, &self.dir, &self.move_id).await;
+        removed.map_err(|error| self.failure(format!("cannot remove the fence: {error}")))
+    }
+
+    /// Returns the agent, of Consul or of Tribune, that has the data directory open.
+    pub async fn agent_pid(&self) -> Result<Option<i32>, Failure> {
+        let no_hint = "";
+        let dirs = fence::list(&self.shell, no_hint)
+            .await
+            .map_err(|error| self.failure(error))?;
+        let own = dirs.into_iter().find(|dir| dir.path == self.dir.path);
+        Ok(own.and_then(|dir| dir.pid))
+    }
+
+    pub async fn inspect(&self, pid: i32) -> Result<Inspection, Failure> {
+        let dir = self.dir.path.clone().into();
+        self.call(Request::Inspect { pid, dir }, &[]).await
     }
 
     pub async fn status(&self) -> Result<DirStatus, Failure> {
         self.ask(Task::Status).await
     }
 
-    /// Stops Tribune without letting it leave the pool. If it is started again, it only waits.
+    /// Stops Tribune without letting it leave the pool. The caller has made sure that it cannot
+    /// open its directory again.
     pub async fn stop_tribune(&self, supervisor: &Supervisor) -> Result<(), Failure> {
-        self.perform(Task::SetPhase(Phase::Wait)).await?;
         if let Some(pid) = self.status().await?.tribune_pid {
-            self.kill(pid).await?;
+            self.perform(Task::Kill(pid)).await?;
         }
-        // A waiting agent does no harm, and exits once its handover is gone. So this may fail.
+        // An agent that the supervisor restarts does no harm, so this may fail.
         let _ = supervisor.stop(&self.shell, Program::Tribune).await;
         Ok(())
     }
@@ -87,13 +133,19 @@ impl Machine {
     }
 
     pub async fn ask<T: DeserializeOwned>(&self, task: Task) -> Result<T, Failure> {
-        let dir = self.dir.clone();
-        self.call(Request::InDirectory { dir, task }, &[]).await
+        self.call(self.request(task), &[]).await
     }
 
     pub async fn send_archive(&self, task: Task, archive: &[u8]) -> Result<(), Failure> {
-        let dir = self.dir.clone();
-        self.call(Request::InDirectory { dir, task }, archive).await
+        self.call(self.request(task), archive).await
+    }
+
+    fn request(&self, task: Task) -> Request {
+        Request::Perform {
+            dir: self.dir.clone(),
+            move_id: self.move_id.clone(),
+            task: Box::new(task),
+        }
     }
 
     async fn call<T: DeserializeOwned>(
@@ -107,31 +159,53 @@ impl Machine {
     }
 
     async fn exchange(&self, request: Request, archive: &[u8]) -> Response {
-        let time_max = match &request {
-            Request::InDirectory {
-                task: Task::AwaitPhase(_, wait),
-                ..
-            } => ANSWER_TIME_MAX + *wait,
-            _ => ANSWER_TIME_MAX,
-        };
+        let time_max = ANSWER_TIME_MAX + request.waiting_time();
         let frame = RequestFrame {
             request,
             archive_bytes: archive.len() as u64,
         };
         let line = serde_json::to_string(&frame).map_err(|error| error.to_string())? + "\n";
         let exchange = async {
-            let mut connection = match self.connection.take() {
-                Some(connection) => connection,
-                None => Connection::open(&self.shell).await?,
-            };
-            connection.write(line.as_bytes()).await?;
-            connection.write(archive).await?;
-            let response = connection.read_line().await?;
+            let mut connection = self.connect().await?;
+            for part in line
+                .as_bytes()
+                .chunks(PART_BYTES)
+                .chain(archive.chunks(PART_BYTES))
+            {
+                self.unless_silent(connection.write(part)).await?;
+            }
+            let mut response = String::new();
+            while response.trim().is_empty() {
+                response = self.unless_silent(connection.read_line()).await?;
+            }
             self.connection.replace(Some(connection));
             serde_json::from_str::<Response>(&response).map_err(|error| error.to_string())?
         };
         let late = |_| Err("the machine has not answered in time".to_owned());
         timeout(time_max, exchange).await.unwrap_or_else(late)
+    }
+
+    async fn connect(&self) -> Result<Connection, String> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        let connection = match self.contact.get() {
+            Contact::NotYet => Connection::open(&self.shell).await?,
+            Contact::Reached => self.unless_silent(Connection::open(&self.shell)).await?,
+            Contact::Lost => return Err(LOST.to_owned()),
+        };
+        self.contact.set(Contact::Reached);
+        Ok(connection)
+    }
+
+    async fn unless_silent<T>(
+        &self,
+        step: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        timeout(SILENCE_MAX, step).await.unwrap_or_else(|_| {
+            self.contact.set(Contact::Lost);
+            Err(LOST.to_owned())
+        })
     }
 }
 
@@ -150,7 +224,8 @@ impl Connection {
         };
         // A shell may read ahead, so nothing else is sent until the greeting has arrived.
         let script = format!(
-            "program={}; [ -x \"$program\" ] || program=tribune; exec \"$program\" migrate machine\n",
+            "program={}; [ -x \"$program\" ] || program=tribune; \
+             exec \"$program\" migrate machine\n",
             quoted(&own_path.to_string_lossy())
         );
         connection.write(script.as_bytes()).await?;

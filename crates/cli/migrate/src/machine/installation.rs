@@ -3,52 +3,38 @@
 //!
 //! Invariant: this happens only behind the fence, so Consul cannot start from half of the files.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::{fs, io};
 
 use serde_json::json;
-use tribune_config::in_place::{ConsulProgram, FENCE_FILE};
+use tribune_config::in_place::{ConsulProgram, LogStore, OWN_DIR, PEERS_FILE};
 use tribune_disk::private_file;
 
+use super::file_errors::{about, unless_missing};
 use super::protocol::Installation;
 use super::raft_files::{self, BOLT_FILE, SNAPSHOTS_DIR, WAL_DIR};
-use super::{about, recovery, unless_missing};
+use super::{consul_program, work_dir};
 
-/// What a server has from before the move. With `server_metadata.json`, it would refuse to start
-/// after a week's absence.
+/// The data that a server has from before the move.
+const OLD_DATA: [&str; 3] = [BOLT_FILE, WAL_DIR, SNAPSHOTS_DIR];
+/// With the first, a server would refuse to start after a week's absence. The second has the
+/// results of TTL checks from before the move.
 ///
-/// Source: Consul 2.1 documentation of `server_rejoin_age_max`.
-const OUTDATED: [&str; 4] = [BOLT_FILE, WAL_DIR, SNAPSHOTS_DIR, "server_metadata.json"];
+/// Source: Consul 2.1 documentation of `server_rejoin_age_max`; directories of Consul 1.8.7.
+const OUTDATED: [&str; 2] = ["server_metadata.json", "checks/state"];
+const TOKENS_FILE: &str = "acl-tokens.json";
+/// The kinds of saved tokens that have the same name in Tribune and in all versions of Consul.
+const TOKEN_KINDS: [&str; 3] = ["default", "agent", "replication"];
 const KEYRING_FILES: [&str; 2] = ["serf/local.keyring", "serf/remote.keyring"];
 const MEMBERS_FILE: &str = "serf/local.snapshot";
-/// A symbolic link whose target is the id of a rollback. Such a link is created in one step.
-const CLAIM_LINK: &str = "raft/rollback";
-
-/// Reserves the server for the rollback `id`. Returns false if another one has reserved it.
-pub(super) fn claim(dir: &Path, id: &str) -> io::Result<bool> {
-    let link = dir.join(CLAIM_LINK);
-    match std::os::unix::fs::symlink(id, &link) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            Ok(fs::read_link(link)? == Path::new(id))
-        }
-        Err(error) => Err(about(&link)(error)),
-    }
-}
-
-pub(super) fn release(dir: &Path, id: &str) -> io::Result<()> {
-    let link = dir.join(CLAIM_LINK);
-    if fs::read_link(&link).is_ok_and(|holder| holder == Path::new(id)) {
-        fs::remove_file(link)?;
-    }
-    Ok(())
-}
 
 /// Checks that Consul accepts its configuration files, which may have gained settings that only
 /// Tribune knows. Returns Consul's version.
 pub(super) fn check_consul(dir: &Path, consul: &ConsulProgram) -> io::Result<String> {
+    let version = consul_program::version(consul)?;
     if !consul.config_paths.is_empty() {
         // These settings stand in for any that Consul gets from its command line.
         let stand_ins = json!({
@@ -57,40 +43,23 @@ pub(super) fn check_consul(dir: &Path, consul: &ConsulProgram) -> io::Result<Str
             "datacenter": consul.datacenter,
             "bind_addr": "127.0.0.1",
         });
-        let scratch = recovery::scratch_dir(dir)?;
+        let scratch = work_dir::scratch(dir)?;
         let first_file = scratch.path().join("flags.json");
         fs::write(&first_file, stand_ins.to_string())?;
-        let mut validate = Command::new(&consul.path);
-        validate
-            .arg("validate")
-            .arg(first_file)
-            .args(&consul.config_paths);
-        output_of(&mut validate).map_err(|error| {
+        let mut validate = consul_program::command(consul);
+        validate.arg("validate");
+        validate.args(
+            consul
+                .config_format
+                .iter()
+                .map(|format| format!("-config-format={format}")),
+        );
+        validate.arg(first_file).args(&consul.config_paths);
+        consul_program::output_of(&mut validate).map_err(|error| {
             io::Error::other(format!("Consul does not accept its configuration: {error}"))
         })?;
     }
-    version(consul)
-}
-
-pub(super) fn version(consul: &ConsulProgram) -> io::Result<String> {
-    let output =
-        output_of(Command::new(&consul.path).arg("version")).map_err(about(&consul.path))?;
-    let version = output
-        .lines()
-        .find_map(|line| line.strip_prefix("Consul v"));
-    version
-        .map(str::to_owned)
-        .ok_or_else(|| about(&consul.path)(io::Error::other("this program is not Consul")))
-}
-
-fn output_of(command: &mut Command) -> io::Result<String> {
-    let output = command.env_clear().stdin(Stdio::null()).output()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() {
-        Ok(text)
-    } else {
-        Err(io::Error::other(recovery::last_error(&text)))
-    }
+    Ok(version)
 }
 
 /// Writes the snapshot into a temporary directory on the same disk, and has Consul load it.
@@ -100,17 +69,31 @@ pub(super) fn rehearse(
     installation: &Installation,
     archive: &[u8],
 ) -> io::Result<()> {
-    let scratch = recovery::scratch_dir(dir)?;
-    raft_files::write_snapshot(scratch.path(), archive, &installation.voters)?;
-    recovery::run_consul(scratch.path(), consul).map(drop)
+    check_one_file_system(dir)?;
+    let scratch = work_dir::scratch(dir)?;
+    raft_files::found_cluster(scratch.path(), archive, &installation.voters)?;
+    consul_program::recover(scratch.path(), consul).map(drop)
 }
 
-pub(super) fn install(dir: &Path, installation: &Installation, archive: &[u8]) -> io::Result<()> {
-    if !dir.join(FENCE_FILE).exists() {
+pub(super) fn install(
+    dir: &Path,
+    move_id: &str,
+    installation: &Installation,
+    archive: &[u8],
+) -> io::Result<()> {
+    if !dir.join(PEERS_FILE).exists() {
         return Err(io::Error::other("Consul is not fenced"));
     }
-    set_aside_outdated(dir, &installation.move_id)?;
-    raft_files::write_snapshot(dir, archive, &installation.voters)?;
+    // A fence does not stop a Consul that was started before it.
+    for store in [LogStore::BoltDb, LogStore::Wal] {
+        unless_missing(raft_files::await_lock(dir, store).map(drop))?;
+    }
+    set_aside_old_data(dir, move_id)?;
+    OUTDATED
+        .iter()
+        .try_for_each(|name| remove(&dir.join(name)))?;
+    copy_tokens(dir)?;
+    raft_files::found_cluster(dir, archive, &installation.voters)?;
     raft_files::sync_dir(&dir.join("raft"))?;
 
     let mut members = String::new();
@@ -127,21 +110,65 @@ pub(super) fn install(dir: &Path, installation: &Installation, archive: &[u8]) -
     Ok(())
 }
 
+/// Gives Consul the agent tokens that were set through the API while Tribune ran here.
+fn copy_tokens(dir: &Path) -> io::Result<()> {
+    type Tokens = BTreeMap<String, String>;
+
+    let Some(bytes) = private_file::read(&dir.join(OWN_DIR).join(TOKENS_FILE))? else {
+        return Ok(());
+    };
+    // A parser's error could quote a token.
+    let damaged = |_| io::Error::other(format!("{TOKENS_FILE} is damaged"));
+    let mut current: Tokens = serde_json::from_slice(&bytes).map_err(damaged)?;
+    let mut tokens: Tokens = match private_file::read(&dir.join(TOKENS_FILE))? {
+        Some(bytes) => serde_json::from_slice(&bytes).map_err(damaged)?,
+        None => Tokens::new(),
+    };
+    for kind in TOKEN_KINDS {
+        tokens.remove(kind);
+        tokens.extend(current.remove_entry(kind));
+    }
+    private_file::write(&dir.join(TOKENS_FILE), &serde_json::to_vec(&tokens)?)
+}
+
 /// Keeps the data from before the move in a subdirectory, and deletes that of an earlier attempt to
 /// go back.
-fn set_aside_outdated(dir: &Path, move_id: &str) -> io::Result<()> {
+fn set_aside_old_data(dir: &Path, move_id: &str) -> io::Result<()> {
     let kept = dir.join(format!("raft/before-move-{move_id}"));
-    let unfinished = kept.with_extension("partial");
     if kept.exists() {
-        raft_files::remove_log(dir)?;
-        return unless_missing(fs::remove_dir_all(dir.join(SNAPSHOTS_DIR)));
+        return OLD_DATA.iter().try_for_each(|name| remove(&dir.join(name)));
     }
+    let unfinished = kept.with_extension("partial");
     fs::create_dir_all(&unfinished).map_err(about(&unfinished))?;
-    for path in OUTDATED.map(|name| dir.join(name)) {
+    for path in OLD_DATA.map(|name| dir.join(name)) {
         let target = unfinished.join(path.file_name().unwrap_or_default());
         unless_missing(fs::rename(&path, target)).map_err(about(&path))?;
     }
     fs::rename(unfinished, kept)
+}
+
+/// Fails if [`set_aside_old_data`] could not rename a file, because it is on another file system.
+fn check_one_file_system(dir: &Path) -> io::Result<()> {
+    let device = dir.join("raft").metadata()?.dev();
+    for path in OLD_DATA.map(|name| dir.join(name)) {
+        if path
+            .symlink_metadata()
+            .is_ok_and(|found| found.dev() != device)
+        {
+            let problem = "it is a mount point, which a rollback cannot replace";
+            return Err(about(&path)(io::Error::other(problem)));
+        }
+    }
+    Ok(())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    unless_missing(removed).map_err(about(path))
 }
 
 #[cfg(test)]
@@ -161,19 +188,6 @@ mod tests {
     }
 
     #[test]
-    fn only_one_rollback_at_a_time_has_the_server() {
-        let temp_dir = tempfile::tempdir().unwrap();
-        let dir = temp_dir.path();
-        fs::create_dir(dir.join("raft")).unwrap();
-        assert!(claim(dir, "first").unwrap());
-        assert!(claim(dir, "first").unwrap());
-        release(dir, "second").unwrap();
-        assert!(!claim(dir, "second").unwrap());
-        release(dir, "first").unwrap();
-        assert!(claim(dir, "second").unwrap());
-    }
-
-    #[test]
     fn a_second_attempt_replaces_the_first_and_keeps_the_original_data() {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path();
@@ -181,19 +195,23 @@ mod tests {
         fs::create_dir(dir.join("serf")).unwrap();
         fs::write(dir.join(BOLT_FILE), "original").unwrap();
         fs::write(dir.join(KEYRING_FILES[0]), r#"["old"]"#).unwrap();
+        let old_tokens = r#"{"agent":"old","default":"removed","agent_master":"kept"}"#;
+        fs::write(dir.join(TOKENS_FILE), old_tokens).unwrap();
+        fs::create_dir(dir.join(OWN_DIR)).unwrap();
+        fs::write(dir.join(OWN_DIR).join(TOKENS_FILE), r#"{"agent":"new"}"#).unwrap();
         let installation = Installation {
-            move_id: "m".to_owned(),
             voters: Vec::new(),
             members: [("a".to_owned(), "10.0.0.1:8301".parse().unwrap())].into(),
             gossip_keys: vec!["new".to_owned()],
         };
-        assert!(install(dir, &installation, &archive(5)).is_err());
+        assert!(install(dir, "m", &installation, &archive(5)).is_err());
         assert!(dir.join(BOLT_FILE).exists());
 
-        fs::write(dir.join(FENCE_FILE), "fence").unwrap();
-        install(dir, &installation, &archive(5)).unwrap();
+        fs::write(dir.join(PEERS_FILE), "fence").unwrap();
+        install(dir, "m", &installation, &archive(5)).unwrap();
         fs::write(dir.join(BOLT_FILE), "from a fenced start").unwrap();
-        install(dir, &installation, &archive(9)).unwrap();
+        fs::write(dir.join("server_metadata.json"), "{}").unwrap();
+        install(dir, "m", &installation, &archive(9)).unwrap();
 
         let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
         let [snapshot] = &raft_files::snapshots(dir).unwrap()[..] else {
@@ -201,6 +219,11 @@ mod tests {
         };
         assert_eq!(raft_files::read_meta(snapshot).unwrap().index, 9);
         assert!(!dir.join(BOLT_FILE).exists());
+        assert!(!dir.join("server_metadata.json").exists());
+        assert_eq!(
+            read(TOKENS_FILE),
+            r#"{"agent":"new","agent_master":"kept"}"#
+        );
         assert_eq!(read("raft/before-move-m/raft.db"), "original");
         assert_eq!(read(MEMBERS_FILE), "alive: a 10.0.0.1:8301\n");
         assert_eq!(read(KEYRING_FILES[0]), r#"["new"]"#);

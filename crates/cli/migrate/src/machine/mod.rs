@@ -2,22 +2,27 @@
 //! machine. `migrate run` and `migrate back` start it there through a shell, and send it requests.
 //! The module `connection` is their end, and `protocol` has the messages.
 //!
-//! Invariant: files are touched, and Consul is started, only with the rights of the user who owns
-//! Consul's data. That user could otherwise gain root's rights through a symbolic link.
+//! Invariant: every `Task` runs as Consul's user. That user controls the data directory, and could
+//! otherwise gain root's rights through it. Only `Inspect` runs as root, and it only reads.
 
+mod claim;
 pub(crate) mod connection;
+mod consul_program;
+mod file_errors;
 mod handover;
 mod installation;
 mod process;
 pub(crate) mod protocol;
 mod raft_files;
 mod recovery;
+mod work_dir;
 
 use std::io::{self, BufRead, Read as _, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 
 use serde::Serialize;
 use serde_json::Value as Json;
@@ -25,7 +30,11 @@ use tribune_cli_base::{Command, Console, Failure, Parsed, Run, failed};
 use tribune_os::posix::geteuid;
 use tribune_state::backup::RESTORE_BYTES_MAX;
 
-use self::protocol::{GREETING, LINE_BYTES_MAX, Request, RequestFrame, Response, Task, VERSION};
+use self::handover::HandoverFiles;
+use self::protocol::{
+    GREETING, HEARTBEAT_INTERVAL, LINE_BYTES_MAX, Request, RequestFrame, Response, Task, VERSION,
+};
+use crate::fence::User;
 
 pub const COMMAND: Command = Command {
     name: "migrate machine",
@@ -45,15 +54,30 @@ fn run(_: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn answer_all() -> io::Result<()> {
-    let mut output = io::stdout().lock();
-    writeln!(output, "\n{GREETING}{VERSION}")?;
+    writeln!(io::stdout(), "\n{GREETING}{VERSION}")?;
     let mut input = io::stdin().lock();
     while let Some((frame, archive)) = read_frame(&mut input)? {
-        let response: Response = answer(frame, &archive).map_err(|error| error.to_string());
-        let line = serde_json::to_string(&response)?;
-        writeln!(output, "{line}")?;
+        let answered = with_heartbeats(|| answer(frame, &archive));
+        let response: Response = answered.map_err(|error| error.to_string());
+        writeln!(io::stdout(), "{}", serde_json::to_string(&response)?)?;
     }
     Ok(())
+}
+
+/// Prints empty lines while `work` runs, so that the other end can tell a slow step from a machine
+/// that is gone.
+fn with_heartbeats<T>(work: impl FnOnce() -> T) -> T {
+    let (is_working, has_ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while has_ended.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let _ = writeln!(io::stdout());
+            }
+        });
+        let result = work();
+        drop(is_working);
+        result
+    })
 }
 
 /// Returns the next request with its archive, or `None` at the end of the input.
@@ -76,48 +100,51 @@ fn read_frame(input: &mut dyn BufRead) -> io::Result<Option<(RequestFrame, Vec<u
 fn answer(frame: RequestFrame, archive: &[u8]) -> io::Result<Json> {
     match &frame.request {
         Request::Inspect { pid, dir } => encoded(process::inspect(*pid, dir)),
-        Request::Kill { pid } => encoded(process::kill(*pid)),
-        Request::InDirectory { dir, task } => {
-            let owner = dir.join("raft").metadata().map_err(about(dir))?;
-            if geteuid().is_root() && owner.uid() != 0 {
-                forward_to_owner(&frame, archive, owner.uid(), owner.gid())
-            } else {
-                perform(dir, task, archive)
-            }
+        Request::Perform { dir, .. } if geteuid().is_root() && dir.user.uid != 0 => {
+            forward_to(dir.user, &frame, archive)
+        }
+        Request::Perform { dir, move_id, task } => {
+            perform(Path::new(&dir.path), move_id, task, archive)
         }
     }
 }
 
-fn perform(dir: &Path, task: &Task, archive: &[u8]) -> io::Result<Json> {
+fn perform(dir: &Path, move_id: &str, task: &Task, archive: &[u8]) -> io::Result<Json> {
+    let handover = HandoverFiles { dir, move_id };
     match task {
-        Task::Status => encoded(handover::status(dir)),
-        Task::RehearseRecovery(consul) => encoded(recovery::rehearse(dir, consul)),
-        Task::HandOver(new) => encoded(handover::begin(dir, new)),
-        Task::SetPhase(phase) => encoded(handover::set_phase(dir, *phase)),
-        Task::AdvancePhase(phase) => encoded(handover::advance_phase(dir, *phase)),
-        Task::AwaitPhase(phase, time_max) => encoded(handover::await_phase(dir, *phase, *time_max)),
+        Task::Status => encoded(handover.status()),
+        Task::Kill(pid) => encoded(process::kill(*pid)),
+        Task::RehearseRecovery(consul) => encoded(recovery::rehearse(dir, consul, archive)),
+        Task::HandOver(new) => encoded(handover.begin(new)),
+        Task::SetPhase(phase) => encoded(handover.change_phase(|_| *phase)),
+        Task::AdvancePhase(phase) => encoded(handover.change_phase(|current| current.max(*phase))),
+        Task::AwaitPhase(phase, time_max) => encoded(handover.await_phase(*phase, *time_max)),
+        Task::ReadDecision => encoded(handover.decision()),
+        Task::Propose(decision) => encoded(handover.propose(*decision)),
+        Task::Abandon => encoded(handover.abandon()),
+        Task::KeepSnapshot => encoded(recovery::keep_snapshot(dir, archive)),
         Task::Recover(consul) => encoded(recovery::recover(dir, consul)),
         Task::Pack => encoded(recovery::pack(dir)),
-        Task::Tidy => encoded(handover::tidy(dir)),
-        Task::TidyIfUnused => encoded(handover::tidy_if_unused(dir)),
-        Task::RemoveTribune => encoded(handover::remove_tribune(dir)),
-        Task::Claim(id) => encoded(installation::claim(dir, id)),
-        Task::Release(id) => encoded(installation::release(dir, id)),
+        Task::DeleteWorkDir => encoded(work_dir::delete(dir)),
+        Task::DeleteWorkDirIfEmpty => encoded(work_dir::delete_if_empty(dir)),
+        Task::RemoveTribune { keeps_copy } => encoded(handover.remove_tribune(*keeps_copy)),
+        Task::Claim(id) => encoded(claim::take(dir, id)),
+        Task::Release(id) => encoded(claim::release(dir, id)),
         Task::CheckConsul(consul) => encoded(installation::check_consul(dir, consul)),
         Task::RehearseInstallation(consul, new) => {
             encoded(installation::rehearse(dir, consul, new, archive))
         }
-        Task::Install(new) => encoded(installation::install(dir, new, archive)),
+        Task::Install(new) => encoded(installation::install(dir, move_id, new, archive)),
     }
 }
 
-/// Has a copy of this command, which runs as the given user and group, answer one request.
-fn forward_to_owner(frame: &RequestFrame, archive: &[u8], uid: u32, gid: u32) -> io::Result<Json> {
+/// Has a copy of this command, which runs as `user`, answer one request.
+fn forward_to(user: User, frame: &RequestFrame, archive: &[u8]) -> io::Result<Json> {
     let mut child = std::process::Command::new(tribune_os::process::program::running_version()?)
         .args(["migrate", "machine"])
         .current_dir("/")
-        .uid(uid)
-        .gid(gid)
+        .uid(user.uid)
+        .gid(user.gid)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
@@ -133,17 +160,4 @@ fn forward_to_owner(frame: &RequestFrame, archive: &[u8], uid: u32, gid: u32) ->
 
 fn encoded(result: io::Result<impl Serialize>) -> io::Result<Json> {
     Ok(serde_json::to_value(result?)?)
-}
-
-/// Returns a function that adds `path` to an error's message.
-fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
-
-/// Treats the absence of a file as success, as when it is to be deleted.
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }

@@ -1,6 +1,7 @@
-//! Finds out how a running agent was started, and kills it. This reads `/proc`, so it needs Linux.
+//! Finds out how a running agent was started, and kills it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
@@ -9,37 +10,53 @@ use serde_json::Value as Json;
 use tribune_config::in_place::{ConsulProgram, LogStore};
 use tribune_config::{AgentArgs, Loaded, Machine};
 use tribune_os::posix::{Errno, Pid, Signal, kill_process};
+use tribune_os::process::inspection::ProcessDetails;
 use tribune_os::process::is_running;
 
-use super::about;
-use super::protocol::Inspection;
+use super::file_errors::about;
+use super::protocol::{Inspection, NodeIdentity};
 
 /// How long a killed process may take to end, as when it waits for its disk.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(10);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Describes the agent `pid`, whose data directory is `dir`.
+/// Describes the agent `pid`, whose data directory is expected to be `dir`.
 pub(super) fn inspect(pid: i32, dir: &Path) -> io::Result<Inspection> {
-    let process = PathBuf::from(format!("/proc/{pid}"));
-    let working_dir = link_target(&process.join("cwd"))?;
+    let process = ProcessDetails::read(pid)
+        .map_err(|error| io::Error::other(format!("cannot inspect process {pid}: {error}")))?;
     // The agent's relative paths must mean the same here. All other requests use absolute paths.
-    env::set_current_dir(&working_dir).map_err(about(&working_dir))?;
-    let args = agent_arguments(&fs::read(process.join("cmdline"))?)?;
+    env::set_current_dir(&process.working_dir).map_err(about(&process.working_dir))?;
+    let args = agent_arguments(&process.arguments)?;
     let loaded = tribune_config::load(&args, &Machine).map_err(|errors| {
         io::Error::other(format!(
             "Tribune does not accept its configuration: {errors}"
         ))
     })?;
+    let config = &loaded.config;
+    let configured_dir = config.role.data_dir.clone().unwrap_or_default();
+    if fs::canonicalize(&configured_dir).ok() != fs::canonicalize(dir).ok() {
+        return Err(io::Error::other(format!(
+            "the configuration has the data directory {configured_dir:?}, but Consul uses {dir:?}"
+        )));
+    }
 
+    let config_paths = args.config_paths.iter();
     let program = ConsulProgram {
-        path: link_target(&process.join("exe"))?,
-        config_paths: args
-            .config_paths
-            .iter()
-            .map(|path| working_dir.join(path))
+        path: program_path(&process),
+        config_paths: config_paths
+            .map(|path| process.working_dir.join(path))
             .collect(),
-        datacenter: loaded.config.node.datacenter.clone(),
-        log_store: log_store(&process)?,
+        config_format: args.config_format.clone(),
+        datacenter: config.node.datacenter.clone(),
+        log_store: log_store(&process),
+    };
+    let advertised =
+        |address: SocketAddr| SocketAddr::new(config.network.advertise, address.port());
+    let identity = NodeIdentity {
+        name: config.node.name.clone(),
+        datacenter: config.node.datacenter.clone(),
+        server_address: Some(advertised(config.network.server)),
+        gossip_address: config.network.serf_lan.map(advertised),
     };
     let mut warnings = Vec::new();
     if !loaded.unused.is_empty() {
@@ -48,43 +65,41 @@ pub(super) fn inspect(pid: i32, dir: &Path) -> io::Result<Inspection> {
     }
     Ok(Inspection {
         program,
+        identity,
         settings: effective_settings(&loaded, dir),
         warnings,
     })
 }
 
 /// Parses the part of a command line after the word `agent`.
-fn agent_arguments(command_line: &[u8]) -> io::Result<AgentArgs> {
-    let text = String::from_utf8_lossy(command_line);
-    let words = text.split_terminator('\0');
-    let flags = words.skip_while(|word| *word != "agent").skip(1);
-    let flags: Vec<String> = flags.map(str::to_owned).collect();
+fn agent_arguments(arguments: &[String]) -> io::Result<AgentArgs> {
+    let flags = arguments.iter().skip_while(|word| *word != "agent").skip(1);
+    let flags: Vec<String> = flags.cloned().collect();
     tribune_config::parse_agent_args(&flags).map_err(|error| {
         io::Error::other(format!("Tribune does not accept its command line: {error}"))
     })
 }
 
-/// Reads a link in `/proc`. Linux marks the path of a file that has been replaced since it was
-/// opened, as by an upgrade, and that mark is dropped.
-fn link_target(link: &Path) -> io::Result<PathBuf> {
-    let target = fs::read_link(link).map_err(about(link))?;
-    let replaced = target
-        .to_str()
-        .and_then(|path| path.strip_suffix(" (deleted)"));
-    Ok(replaced.map_or(target.clone(), PathBuf::from))
+/// Prefers the path by which the program was called. That may be a link, which survives an upgrade.
+fn program_path(process: &ProcessDetails) -> PathBuf {
+    let called = Path::new(process.arguments.first().map_or("", String::as_str));
+    let is_same = fs::canonicalize(called).is_ok_and(|file| file == process.program);
+    if called.is_absolute() && is_same {
+        called.to_owned()
+    } else {
+        process.program.clone()
+    }
 }
 
 /// Tells the format by the process's open files, because an unused log in the other format may
 /// still be on the disk.
-fn log_store(process: &Path) -> io::Result<LogStore> {
-    let is_wal = fs::read_dir(process.join("fd"))?
-        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
-        .any(|file| file.ends_with(super::raft_files::WAL_LOCK_FILE));
-    Ok(if is_wal {
-        LogStore::Wal
-    } else {
+fn log_store(process: &ProcessDetails) -> LogStore {
+    let mut files = process.open_files.iter();
+    if files.any(|file| file.ends_with("raft.db")) {
         LogStore::BoltDb
-    })
+    } else {
+        LogStore::Wal
+    }
 }
 
 /// Returns the agent's settings, with the gossip key and the default token that it has saved in
@@ -114,7 +129,8 @@ fn effective_settings(loaded: &Loaded, dir: &Path) -> BTreeMap<String, Json> {
 
 /// Kills a process. Any other signal would let an agent leave its cluster, which deletes its node.
 pub(super) fn kill(pid: i32) -> io::Result<()> {
-    let id = process_id(pid).ok_or_else(|| io::Error::other(format!("{pid} is no process id")))?;
+    let id =
+        process_id(pid).ok_or_else(|| io::Error::other(format!("{pid} is not a process id")))?;
     match kill_process(id, Signal::KILL) {
         Ok(()) | Err(Errno::SRCH) => {}
         Err(error) => return Err(io::Error::other(format!("cannot kill {pid}: {error}"))),
@@ -139,12 +155,17 @@ mod tests {
 
     #[test]
     fn the_flags_begin_after_the_word_agent() {
-        let line = b"/usr/bin/consul\0agent\0-config-dir\0/etc/consul d\0-server\0";
-        assert_eq!(
-            agent_arguments(line).unwrap().config_paths,
-            ["/etc/consul d"]
-        );
-        let error = agent_arguments(b"consul\0agent\0-unheard-of\0").unwrap_err();
+        let line = [
+            "/usr/bin/consul",
+            "agent",
+            "-config-dir",
+            "/etc/consul d",
+            "-server",
+        ];
+        let args = agent_arguments(&line.map(String::from)).unwrap();
+        assert_eq!(args.config_paths, ["/etc/consul d"]);
+        let error =
+            agent_arguments(&["consul", "agent", "-unheard-of"].map(String::from)).unwrap_err();
         assert!(error.to_string().contains("unheard-of"), "{error}");
     }
 

@@ -8,6 +8,8 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -15,18 +17,20 @@ use serde::Serialize;
 use tribune_archive::Meta;
 use tribune_config::in_place::LogStore;
 
+use super::file_errors::about;
 use super::protocol::Voter;
-use super::{about, unless_missing};
 
 pub(super) const SNAPSHOTS_DIR: &str = "raft/snapshots";
 pub(super) const STATE_FILE: &str = "state.bin";
 pub(super) const BOLT_FILE: &str = "raft/raft.db";
 pub(super) const WAL_DIR: &str = "raft/wal";
-pub(super) const WAL_LOCK_FILE: &str = "raft/wal/wal-meta.db";
+const WAL_LOCK_FILE: &str = "raft/wal/wal-meta.db";
 const META_FILE: &str = "meta.json";
+const LOCK_TIME_MAX: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Takes the lock that a running Consul server holds on its log. Returns `None` if it is held.
-pub(super) fn lock_log(dir: &Path, store: LogStore) -> io::Result<Option<File>> {
+fn lock_log(dir: &Path, store: LogStore) -> io::Result<Option<File>> {
     let path = dir.join(match store {
         LogStore::BoltDb => BOLT_FILE,
         LogStore::Wal => WAL_LOCK_FILE,
@@ -36,6 +40,21 @@ pub(super) fn lock_log(dir: &Path, store: LogStore) -> io::Result<Option<File>> 
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => Err(about(&path)(error)),
+    }
+}
+
+/// Waits for the lock on the log. A fenced Consul holds it for a moment, whenever its supervisor
+/// restarts it.
+pub(super) fn await_lock(dir: &Path, store: LogStore) -> io::Result<File> {
+    let began = Instant::now();
+    loop {
+        if let Some(lock) = lock_log(dir, store)? {
+            return Ok(lock);
+        }
+        if began.elapsed() > LOCK_TIME_MAX {
+            return Err(io::Error::other("Consul is still running"));
+        }
+        sleep(LOCK_POLL_INTERVAL);
     }
 }
 
@@ -60,11 +79,6 @@ pub(super) fn copy_log(from: &Path, to: &Path, store: LogStore) -> io::Result<()
             Ok(())
         }
     }
-}
-
-pub(super) fn remove_log(dir: &Path) -> io::Result<()> {
-    unless_missing(fs::remove_file(dir.join(BOLT_FILE)))?;
-    unless_missing(fs::remove_dir_all(dir.join(WAL_DIR)))
 }
 
 /// Makes the snapshots of one data directory appear in another. Consul never changes a complete
@@ -92,7 +106,11 @@ pub(super) fn snapshots(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let path = dir.join(SNAPSHOTS_DIR);
     for entry in fs::read_dir(&path).map_err(about(&path))? {
         let snapshot = entry?.path();
-        if snapshot.is_dir() && snapshot.extension().is_none_or(|suffix| suffix != "tmp") {
+        let is_being_written = snapshot.extension().is_some_and(|suffix| suffix == "tmp");
+        let has_files = [META_FILE, STATE_FILE]
+            .iter()
+            .all(|name| snapshot.join(name).exists());
+        if has_files && !is_being_written {
             found.push(snapshot);
         }
     }
@@ -133,14 +151,28 @@ struct ConfiguredServer<'a> {
     address: String,
 }
 
-/// Writes the content of `archive` as a snapshot into the data directory `dir`. A server that
-/// starts with it, and without a log, belongs to a cluster of `voters`.
-pub(super) fn write_snapshot(dir: &Path, mut archive: &[u8], voters: &[Voter]) -> io::Result<()> {
+/// Writes the content of `archive` as a snapshot into the data directory `dir`, for a recovery.
+pub(super) fn unpack_snapshot(dir: &Path, mut archive: &[u8]) -> io::Result<()> {
+    let mut state = Vec::new();
+    let meta = tribune_archive::raw::unpack(&mut archive, &mut state)?;
+    write_snapshot(dir, meta, &state, &[])
+}
+
+/// Writes the content of `archive` as the first snapshot of a cluster of `voters`.
+pub(super) fn found_cluster(dir: &Path, mut archive: &[u8], voters: &[Voter]) -> io::Result<()> {
     let mut state = Vec::new();
     let meta = tribune_archive::raw::unpack(&mut archive, &mut state)?;
     // A server without a log holds its first election in term 1, so no entry may have a later term.
-    let term = 1;
-    let id = format!("{term}-{}-{}", meta.index, tribune_base::clock::wall_ms());
+    write_snapshot(dir, Meta { term: 1, ..meta }, &state, voters)
+}
+
+fn write_snapshot(dir: &Path, meta: Meta, state: &[u8], voters: &[Voter]) -> io::Result<()> {
+    let id = format!(
+        "{}-{}-{}",
+        meta.term,
+        meta.index,
+        tribune_base::clock::wall_ms()
+    );
     let snapshot = dir.join(SNAPSHOTS_DIR).join(&id);
     let servers = voters.iter().map(|voter| ConfiguredServer {
         suffrage: 0,
@@ -148,16 +180,16 @@ pub(super) fn write_snapshot(dir: &Path, mut archive: &[u8], voters: &[Voter]) -
         address: voter.address.to_string(),
     });
     let stored = StoredMeta {
-        meta: Meta { id, term, ..meta },
+        meta: Meta { id, ..meta },
         configuration: Configuration {
             servers: servers.collect(),
         },
         configuration_index: 1,
-        checksum: BASE64.encode(crc64(&state).to_be_bytes()),
+        checksum: BASE64.encode(crc64(state).to_be_bytes()),
     };
 
     fs::create_dir_all(&snapshot).map_err(about(&snapshot))?;
-    write_durably(&snapshot.join(STATE_FILE), &state)?;
+    write_durably(&snapshot.join(STATE_FILE), state)?;
     write_durably(&snapshot.join(META_FILE), &serde_json::to_vec(&stored)?)?;
     sync_dir(&snapshot)?;
     sync_dir(&dir.join(SNAPSHOTS_DIR))

@@ -120,6 +120,7 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
             listed(names)
         )));
     }
+    found.extend(of_missing_methods(usage, &survey.auth_methods));
     found.extend(of_values(usage, &server.debug_config));
     found.extend(of_lock_delays(usage));
     found.extend(of_addresses(usage));
@@ -131,6 +132,23 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
         }
     }
     found
+}
+
+/// Reports the auth methods that Consul has, but leaves out of its snapshots.
+///
+/// Source: snapshots of Consul 1.8.7, which have only the first method.
+fn of_missing_methods(usage: &Usage, live: &[String]) -> Option<Finding> {
+    let is_missing = |name: &&String| !usage.auth_methods.contains(&name.to_lowercase());
+    let missing: Vec<_> = live.iter().filter(is_missing).collect();
+    if missing.is_empty() {
+        return None;
+    }
+    Some(Finding::change(format!(
+        "This version of Consul leaves these auth methods out of its snapshots, so it would also \
+         lose them at its own next restart: {}. Upgrade Consul. Or save their definitions and \
+         binding rules, add -force, and create them again after the move.",
+        listed(missing)
+    )))
 }
 
 /// Reports the values above the servers' size limit. Consul checks that limit on the agent that

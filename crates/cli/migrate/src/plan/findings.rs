@@ -301,6 +301,7 @@ pub(super) mod tests {
             datacenters: vec!["dc1".to_owned()],
             is_healthy: true,
             token: None,
+            auth_methods: Vec::new(),
             gossip_keys: Vec::new(),
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod findings;
 mod new_config;
 mod old_config;
 pub(crate) mod rehearsal;
+pub(crate) mod report;
 pub(crate) mod survey;
 mod unsupported;
 mod unwritable;
@@ -27,14 +28,14 @@ use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::raw;
 
-use self::findings::{Finding, Severity};
+use self::findings::Finding;
 use self::new_config::Layout;
 use self::old_config::OldConfig;
-use self::rehearsal::Rehearsal;
+use self::report::{blocks_move, conclude, show_datacenter, show_rehearsal};
 use self::survey::Survey;
 use crate::directory::{self, Directory};
 use crate::servers::{self, Routes};
-use crate::{MUST_CHANGE, in_place, listed, seconds, security, shell, trial};
+use crate::{in_place, listed, security, shell, trial};
 
 pub const COMMAND: Command = Command {
     name: "migrate plan",
@@ -252,55 +253,4 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
         servers.insert(name.to_owned(), ip);
     }
     Ok(servers)
-}
-
-pub(crate) fn show_datacenter(console: &mut Console, survey: &Survey) {
-    let datacenter = &survey.entry.config.datacenter;
-    let server_count = survey.raft.servers.len();
-    let client_count = survey.clients().count();
-    console.line(&format!(
-        "Datacenter {datacenter}: {server_count} servers, {client_count} client agents"
-    ));
-}
-
-pub(crate) fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
-    let restored = rehearsal
-        .report
-        .taken
-        .iter()
-        .map(|(what, count)| format!("{count} {what}"));
-    console.line(&format!(
-        "Restored in a rehearsal: {}",
-        restored.collect::<Vec<_>>().join(", ")
-    ));
-    console.line(&format!(
-        "Predicted gap: {}, of which {} to save and {} to restore on this machine",
-        seconds(rehearsal.gap()),
-        seconds(rehearsal.save_time),
-        seconds(rehearsal.restore_time)
-    ));
-}
-
-/// Returns true if `finding` is something that the operator must change before the move.
-fn blocks_move(finding: &Finding) -> bool {
-    finding.severity == Severity::Change
-}
-
-/// Prints the problems and notes that `migrate plan` has collected, and says whether the datacenter
-/// is ready to migrate to Tribune.
-pub(crate) fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
-    console.print(&findings::text(all_findings));
-    if all_findings.iter().any(blocks_move) {
-        console.print("\nThis datacenter cannot move yet.\n");
-        return Err(Failure::code(MUST_CHANGE));
-    }
-    let has_unchecked = all_findings
-        .iter()
-        .any(|finding| finding.severity == Severity::Unchecked);
-    console.print(if has_unchecked {
-        "\nThis datacenter can move once you have checked what this command could not.\n"
-    } else {
-        "\nThis datacenter can move.\n"
-    });
-    Ok(())
 }

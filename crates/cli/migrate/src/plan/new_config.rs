@@ -359,6 +359,7 @@ mod tests {
             datacenters: Vec::new(),
             is_healthy: true,
             token: Some(OwnToken::default()),
+            auth_methods: Vec::new(),
             gossip_keys: vec!["current".to_owned()],
         };
         let servers = BTreeMap::from([("t1".to_owned(), "10.0.0.9".parse().unwrap())]);

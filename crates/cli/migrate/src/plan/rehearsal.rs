@@ -37,16 +37,19 @@ const LOG: &str = "log";
 
 /// What a trial restore of Consul's snapshot has shown.
 pub(crate) struct Rehearsal {
+    pub archive: Bytes,
     pub report: RestoreReport,
     pub usage: Usage,
     pub save_time: Duration,
     pub restore_time: Duration,
+    /// An estimate for the rest of the gap.
+    pub switch_time: Duration,
 }
 
 impl Rehearsal {
     /// Predicts for how long writes will fail during the migration from Consul to Tribune.
     pub fn gap(&self) -> Duration {
-        self.save_time + self.restore_time + SWITCH_TIME
+        self.save_time + self.restore_time + self.switch_time
     }
 }
 
@@ -71,13 +74,15 @@ pub(crate) async fn rehearse(
     };
     let save_time = began.elapsed();
     let usage = Usage::read(&archive)?;
-    let restored = restore(archive, directory, datacenter).await;
+    let restored = restore(archive.clone(), directory, datacenter).await;
     let (report, restore_time) = restored.map_err(|error| Failure::text(error.to_string()))?;
     Ok(Rehearsal {
+        archive,
         report,
         usage,
         save_time,
         restore_time,
+        switch_time: SWITCH_TIME,
     })
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Survey {
     pub raft: RaftConfiguration,
     pub members: Vec<Member>,
     pub datacenters: Vec<String>,
+    /// The names of the ACL auth methods.
+    pub auth_methods: Vec<String>,
     /// True if Consul's autopilot reports all servers as healthy.
     pub is_healthy: bool,
     /// The operator's token. `None` if the datacenter has no access control.
@@ -113,13 +115,21 @@ impl Survey {
                  management token of Consul",
             ));
         }
-        let raft = consul::read(client, "/v1/operator/raft/configuration").await?;
+        let members = consul::members(client).await?;
+        let mut raft = consul::read(client, "/v1/operator/raft/configuration").await?;
+        update_from_gossip(&mut raft, &members);
+        let auth_methods = if token.is_some() {
+            read_auth_methods(client).await?
+        } else {
+            Vec::new()
+        };
         let health = client.get("/v1/operator/autopilot/health").await;
         let leader = reach_leader(routes, &raft).await;
         Ok(Survey {
             leader,
             raft,
-            members: consul::members(client).await?,
+            members,
+            auth_methods,
             datacenters: consul::read(client, "/v1/catalog/datacenters").await?,
             // Consul answers 429 if a server is unhealthy.
             is_healthy: health.is_ok(),
@@ -165,6 +175,36 @@ impl Survey {
     pub fn clients(&self) -> impl Iterator<Item = &Member> {
         self.agents().filter(|member| !member.is_server())
     }
+}
+
+/// Gives each Raft server the name and address of the member with its id. A single server whose
+/// address has changed keeps the old one in Raft, and is listed without a name.
+fn update_from_gossip(raft: &mut RaftConfiguration, members: &[Member]) {
+    for server in &mut raft.servers {
+        let has_id =
+            |member: &&Member| member.is_alive() && member.tags.get("id") == Some(&server.id);
+        if let Some(member) = members.iter().find(has_id)
+            && let Some(address) = member.raft_address()
+        {
+            server.node.clone_from(&member.name);
+            server.address = address.to_string();
+        }
+    }
+}
+
+async fn read_auth_methods(client: &Client) -> Result<Vec<String>, Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Method {
+        name: String,
+    }
+
+    let methods: Option<Vec<Method>> = consul::read(client, "/v1/acl/auth-methods").await?;
+    Ok(methods
+        .into_iter()
+        .flatten()
+        .map(|method| method.name)
+        .collect())
 }
 
 /// Asks an agent about itself. As the first request of a survey, this is the one that reveals a

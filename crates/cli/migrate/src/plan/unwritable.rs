@@ -1,7 +1,7 @@
 //! Finds the rows of Consul's snapshot that Tribune would restore, but refuse to write again. A
 //! restore validates little, so the error would come only with the next update.
 //!
-//! Invariant: each row meets the validation of a real write, so a new rule there is reported too.
+//! Invariant: each row goes through the validation of a real write, so new rules are reported too.
 //! The rules that depend on a setting, and those of the mesh, are applied by `usage`.
 
 use std::collections::HashSet;
@@ -27,8 +27,9 @@ pub(super) struct WriteTrial {
     refused: Unsupported,
     /// The nodes that have an agent.
     agents: HashSet<NodeName>,
-    /// The services that the catalog's API would refuse. An agent's own registrations meet fewer
-    /// rules, and a later row shows whether the service's node has an agent.
+    /// The services that the catalog's API would refuse. An agent's own registrations are checked
+    /// against fewer rules. Only a later row shows whether a node has an agent, so `finish`
+    /// decides.
     suspects: Vec<ServiceRow>,
 }
 
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_meets_the_rules_of_the_way_in_which_it_is_registered() {
+    fn a_service_is_checked_by_the_rules_of_the_way_in_which_it_is_registered() {
         let agent = Row::Check(serf_health("n".into(), true).into());
         let no_access = AclTables::default();
         for (row, in_catalog, from_agent) in [

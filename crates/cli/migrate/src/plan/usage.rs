@@ -10,6 +10,7 @@ use tribune_cli_base::{Failure, failed};
 use tribune_replica::ENTRY_BYTES_MAX;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::TextMap;
+use tribune_state::acl::AclKind;
 use tribune_state::catalog::{NodeRow, SERVER_SERVICE, ServiceRow, TaggedAddresses};
 use tribune_state::kv::{KvRow, key_complaint};
 use tribune_state::prepared_query::{self, PreparedRow};
@@ -42,6 +43,8 @@ pub(crate) struct Usage {
     pub large_values: Vec<(usize, String)>,
     /// The nodes and services for which Consul 1.8.7 answers DNS queries with a tagged address.
     pub with_second_address: Vec<String>,
+    /// The names of the auth methods, in lower case.
+    pub auth_methods: Vec<String>,
     pub access: AccessUsage,
 }
 
@@ -52,6 +55,11 @@ impl Usage {
         let mut trial = WriteTrial::default();
         let result = tribune_archive::read(&mut archive, &mut |row| {
             usage.add(&row, &mut mesh);
+            if let Row::Acl(acl) = &row
+                && acl.kind() == AclKind::Method
+            {
+                usage.auth_methods.push(acl.name.to_lowercase());
+            }
             trial.add(&row);
             Ok(())
         });

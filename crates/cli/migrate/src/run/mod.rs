@@ -17,6 +17,7 @@ mod driver;
 mod fences;
 mod gossip;
 mod journal;
+pub(crate) mod last_move;
 mod leader;
 mod other_move;
 mod own_machine;
@@ -30,7 +31,6 @@ mod tls;
 mod undo;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_cli_base::console::runtime;
@@ -40,13 +40,12 @@ use tribune_client::Client;
 use self::checks::NOT_IN_POOL;
 use self::decision::{Halt, Stage};
 use self::driver::{Driver, Unfinished};
-pub(crate) use self::fences::Fences;
 use self::fences::Machines;
 use self::journal::{JOURNAL, Journal};
 use self::preparation::Preparation;
 use self::undo::Undo;
 use crate::directory::{self, Directory};
-use crate::servers::{self, Liveness, Routes, Servers};
+use crate::servers::{self, Liveness, Routes};
 use crate::target::{self, Tribune};
 use crate::{TIMEOUT_FLAG, in_place, interruptible, listed, shell};
 
@@ -87,8 +86,8 @@ automatically.
         shell::FLAG,
         Flag::text(
             "start-command",
-            "Shell command that starts $PROGRAM on the server $NAME at $ADDRESS. With -in-place, the \
-             default uses systemd. Otherwise, it starts Consul in order to undo a move.",
+            "Shell command that starts $PROGRAM on the server $NAME at $ADDRESS. With -in-place, \
+             the default uses systemd. Otherwise, it starts Consul in order to undo a move.",
         ),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
@@ -108,59 +107,6 @@ automatically.
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
-
-/// The fences that the last migration to Tribune has placed on Consul's servers, if any.
-pub(crate) fn fences(directory: &Directory) -> Result<Option<Fences>, Failure> {
-    let journal = directory.load::<Journal>(JOURNAL)?;
-    Ok(journal
-        .map(|journal| journal.fences)
-        .filter(|fences| !fences.dirs.is_empty()))
-}
-
-/// The data directory that Consul's leader had before the last migration to Tribune.
-pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Failure> {
-    let journal = directory.load::<Journal>(JOURNAL)?;
-    Ok(journal
-        .map(|journal| journal.data_dir)
-        .filter(|path| !path.is_empty()))
-}
-
-/// The servers that Consul had before the last migration to Tribune.
-pub(crate) fn old_servers(directory: &Directory) -> Result<Servers, Failure> {
-    Ok(directory
-        .load::<Journal>(JOURNAL)?
-        .unwrap_or_default()
-        .servers)
-}
-
-/// The gossip addresses that Consul's servers had before the last migration to Tribune.
-pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAddr>, Failure> {
-    Ok(directory
-        .load::<Journal>(JOURNAL)?
-        .unwrap_or_default()
-        .gossip_addresses)
-}
-
-/// The wall-clock time at which the last migration to Tribune told the agents that Consul's servers
-/// had stopped.
-pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure> {
-    Ok(directory
-        .load::<Journal>(JOURNAL)?
-        .and_then(|journal| journal.stopped_ms))
-}
-
-/// Deletes the saved time at which Consul's servers stopped. Call this if those servers may have
-/// rejoined the gossip pool since that time.
-///
-/// `migrate back` must wait until the servers have been gone from the pool for a while, and counts
-/// from the saved time. An outdated time would make that wait too short.
-pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
-    let Some(mut journal) = directory.load::<Journal>(JOURNAL)? else {
-        return Ok(());
-    };
-    journal.stopped_ms = None;
-    directory.store(JOURNAL, &journal)
-}
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
@@ -190,7 +136,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         if report.mode == Mode::Serving {
             require_finished_move(&report).await?;
-            let unfenced = verify_fences(flags, &directory, &report).await?;
+            let unfenced = confirm_fences(flags, &directory, &report).await?;
             await_agents(console, flags, &directory, &tribune, &consul_agent).await?;
             console.line("The move is complete: Tribune's servers serve the datacenter.");
             warn_of_unfenced(console, &unfenced);
@@ -218,7 +164,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         if let Err(unfinished) = driver.run(console).await {
             return give_up(console, &undo, unfinished).await;
         }
-        let unfenced = verify_fences(flags, &directory, &report).await?;
+        let unfenced = confirm_fences(flags, &directory, &report).await?;
         await_agents(console, flags, &directory, &tribune, &consul_agent).await?;
         if unfenced.is_empty() {
             console.line("Consul's servers are fenced, so they cannot start again.");
@@ -275,7 +221,7 @@ fn with_ways_to_go_on(failure: Failure, journal: &Journal) -> Failure {
 ///
 /// Doing this before the switch would only prolong the gap. Until then, the move watches the
 /// servers' ports, and so notices a server that comes back.
-async fn verify_fences(
+async fn confirm_fences(
     flags: &Parsed,
     directory: &Directory,
     report: &ModeReport,
@@ -285,6 +231,7 @@ async fn verify_fences(
         return Ok(BTreeSet::new());
     }
     let mut unfenced: BTreeSet<_> = journal.unfenced_servers().cloned().collect();
+    // A server that had failed before the move began is not in the journal, and has no fence.
     let failed_earlier = servers::failed_in_pool(report).into_keys();
     unfenced.extend(failed_earlier.filter(|name| !journal.servers.contains_key(name)));
     if journal.are_fences_verified || journal.fences.dirs.is_empty() {

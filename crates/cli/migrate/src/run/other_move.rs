@@ -61,8 +61,8 @@ pub(super) async fn refuse_if_fenced(
 
 /// Returns the data directory of `agent`, or `None` if it does not answer.
 async fn data_dir_of(agent: &Client) -> Option<String> {
-    // The other move may have stopped this agent. A failure of the command's own client would add
-    // advice on how to start one to the error, so use a copy.
+    // The other move may have stopped this agent. After a failed request on the command's own
+    // client, its final error would advise starting an agent. So use a separate client.
     let copy = consul::changed(agent, |_| {}).ok()?;
     let info: AgentInfo = consul::get(&copy, "/v1/agent/self").await.ok()?;
     Some(info.debug_config.data_dir)

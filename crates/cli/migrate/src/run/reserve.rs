@@ -6,7 +6,7 @@ use tribune_cli_base::Failure;
 use crate::directory::Directory;
 
 const RESERVE: &str = "reserve";
-/// The final snapshot may be larger than the rehearsed one by one part in this many.
+/// The final snapshot may be a quarter larger than the rehearsed one.
 const GROWTH_DIVISOR: usize = 4;
 /// Room for two copies of the journal, which names every client agent.
 const JOURNAL_BYTES_MAX: usize = 1 << 20;
@@ -14,7 +14,7 @@ const JOURNAL_BYTES_MAX: usize = 1 << 20;
 /// Takes the space for another snapshot like `archive`.
 pub(super) fn take(directory: &Directory, archive: &[u8]) -> Result<(), Failure> {
     let bytes = archive.len() + archive.len() / GROWTH_DIVISOR + JOURNAL_BYTES_MAX;
-    // A file system that compresses would store zeros in no space, but the archive is compressed.
+    // Fill the file with copies of the archive. A compressing file system would shrink zeros.
     let mut filler = archive.repeat(bytes.div_ceil(archive.len().max(1)));
     filler.truncate(bytes);
     directory.write(RESERVE, &filler).map_err(|failure| {

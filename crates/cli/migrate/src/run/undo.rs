@@ -49,12 +49,13 @@ impl Undo<'_> {
         let _ = self.directory.store(JOURNAL, &journal);
 
         let machines = Machines::new(self.flags, &journal.servers);
-        let intact = machines.are_intact(&journal.fences).await;
+        let foreign_fence = machines.are_intact(&journal.fences).await.err();
         let errors = machines.remove(&journal.fences).await;
-        if let Err(other_move) = intact {
+        // If another move has fenced a server, remove only this move's fences, and start nothing.
+        if let Some(refusal) = foreign_fence {
             fences::require_removed(&errors)?;
             self.forget_move(journal)?;
-            return Err(other_move);
+            return Err(refusal);
         }
         self.warn_of_switched_off(console, &journal.fences);
 

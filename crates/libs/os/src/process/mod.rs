@@ -7,6 +7,7 @@ mod adoption;
 mod family;
 mod followed_groups;
 mod groups;
+pub mod inspection;
 pub mod limits;
 mod process_table;
 pub mod program;

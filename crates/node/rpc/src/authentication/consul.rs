@@ -7,8 +7,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -37,6 +36,14 @@ const IS_OFF: &str =
     "it is a Consul agent; to serve those, set serve_consul_agents = true on the servers";
 const WANTS_RAFT: &str = "it is a Consul server that treats this server as a member of \
     its own Raft cluster; remove this server there with `consul operator raft remove-peer`";
+
+/// A connection from a Consul agent whose certificate has not been checked yet.
+pub(super) struct Arrival {
+    stream: Stream,
+    protocol: ConsulProtocol,
+    peer: IpAddr,
+    tls_changes: watch::Receiver<Arc<PortTls>>,
+}
 
 /// A connection from a Consul agent that this server has accepted.
 #[derive(Debug)]
@@ -94,7 +101,6 @@ impl ConsulProtocol {
 /// Consul's agents.
 pub(super) async fn accept(
     access: &PortAccess,
-    tls: &PortTls,
     tls_changes: watch::Receiver<Arc<PortTls>>,
     mut stream: Stream,
     first_byte: u8,
@@ -111,12 +117,37 @@ pub(super) async fn accept(
             ));
         }
     };
-    let queue = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
-    let role = match access.admit(tls, &stream, protocol.purpose()) {
-        Ok(role) => role,
-        Err(_) if access.is_starting.load(Ordering::Relaxed) => {
-            return Err(io::Error::other("this server does not have its data yet"));
+    let arrival = Arrival {
+        stream,
+        protocol,
+        peer,
+        tls_changes,
+    };
+    let mut held = access.held.lock().unwrap_or_else(PoisonError::into_inner);
+    match &mut *held {
+        Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(arrival),
+        Some(_) => return Err(io::Error::other("too many Consul agents are waiting")),
+        None => {
+            drop(held);
+            admit(access, arrival)?;
         }
+    }
+    Ok(())
+}
+
+/// Checks the agent's certificate, and queues its connection.
+pub(super) fn admit(access: &PortAccess, arrival: Arrival) -> io::Result<()> {
+    let Arrival {
+        stream,
+        protocol,
+        peer,
+        mut tls_changes,
+    } = arrival;
+    let tls = tls_changes.borrow_and_update().clone();
+    let refuse = |reason: &str| access.report(peer, REFUSAL, reason);
+    let queue = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
+    let role = match access.admit(&tls, &stream, protocol.purpose()) {
+        Ok(role) => role,
         Err(fault) => {
             // The Consul agent's certificate was rejected. Record its address, so that Tribune's
             // report of cluster problems can list the agents that lack a valid certificate.

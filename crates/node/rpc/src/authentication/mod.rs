@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -99,9 +98,9 @@ pub struct PortAccess {
     pub certificate_refused: Notify,
     /// On a server that serves Consul's agents: the channel that receives their connections.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
-    /// True while the server may still lack the CA that has signed the certificates of Consul's
-    /// agents. Their connections are then closed without blaming them.
-    is_starting: AtomicBool,
+    /// The connections of Consul's agents that wait until the server has its data, which includes
+    /// the CA of their certificates. `None` unless the server is starting.
+    held: Mutex<Option<Vec<consul::Arrival>>>,
     /// Called with the address of a Consul agent that is refused because of its certificate, or of
     /// any peer whose certificate makes the TLS handshake fail. It is set only if
     /// `serve_consul_agents` is on, and lets the server tell the operator which of Consul's agents
@@ -226,7 +225,7 @@ impl PortAccess {
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
             consul_agents: OnceLock::new(),
-            is_starting: AtomicBool::new(false),
+            held: Mutex::default(),
             on_uncertified: OnceLock::new(),
             datacenter: datacenter.to_owned(),
             pool: Mutex::new(Pool {
@@ -440,9 +439,21 @@ impl PortAccess {
         connections
     }
 
-    /// Says whether the server is still waiting for its data.
-    pub fn set_starting(&self, is_starting: bool) {
-        self.is_starting.store(is_starting, Ordering::Relaxed);
+    /// Lets the connections of Consul's agents wait, until `release_consul_agents` is called.
+    pub fn hold_consul_agents(&self) {
+        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(Vec::new());
+    }
+
+    pub fn release_consul_agents(&self) {
+        let held = self
+            .held
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        for arrival in held.into_iter().flatten() {
+            // A refusal has been logged, and closes the connection.
+            let _ = consul::admit(self, arrival);
+        }
     }
 
     /// Runs the handshake on a connection that this server has accepted. Returns `None` for the
@@ -460,7 +471,7 @@ impl PortAccess {
         let tls = tls_changes.borrow_and_update().clone();
         let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
         if protocol != PROTOCOL {
-            consul::accept(self, &tls, tls_changes, stream, protocol).await?;
+            consul::accept(self, tls_changes, stream, protocol).await?;
             return Ok(None);
         }
 

@@ -169,5 +169,5 @@ fn file_names(directory: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The longest job takes about three minutes on an idle machine.
+/// The longest job takes about five minutes on an idle machine.
 const TIME_MAX: Duration = Duration::from_secs(1200);

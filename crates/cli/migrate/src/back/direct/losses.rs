@@ -10,8 +10,8 @@ use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 
 use crate::listed;
 
-/// Returns one sentence for each kind of loss on the nodes `servers`. `moved_at` is the index of the
-/// data that Tribune has received from Consul.
+/// Returns one sentence for each kind of loss on the nodes `servers`. `moved_at` is the index of
+/// the data that Tribune has received from Consul.
 pub(super) fn on_server_nodes(
     mut archive: &[u8],
     servers: &BTreeSet<&str>,
@@ -53,17 +53,21 @@ pub(super) fn on_server_nodes(
     });
     read.map_err(failed("Cannot read Tribune's snapshot"))?;
 
-    let mut losses = Vec::new();
+    let mut losses = vec![
+        "the servers' own agents return to the services, checks and maintenance mode that they \
+         had before the move, and their TTL checks are critical until the next update"
+            .to_owned(),
+    ];
     if !registrations.is_empty() {
         losses.push(format!(
-            "These were registered on a server after the move, so register them again unless a \
+            "these were registered on a server after the move, so register them again unless a \
              file declares them: {}",
             listed(registrations)
         ));
     }
     if !sessions.is_empty() {
         losses.push(format!(
-            "These sessions may end, because their checks are critical until Consul has a result \
+            "these sessions may end, because their checks are critical until Consul has a result \
              for them: {}",
             listed(sessions)
         ));

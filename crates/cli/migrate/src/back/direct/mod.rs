@@ -1,32 +1,30 @@
 //! Goes back to Consul by writing Tribune's data straight into the directories of Consul's fenced
 //! servers. They then start with their own files and ports. See ADR 49.
 //!
-//! `servers` finds those servers, and `steps` carries out the rollback, or undoes it. This file has
-//! the journal, by which an interrupted command continues.
+//! `servers` finds those servers, and `claim` reserves them. `rehearsal` and `switch` carry out the
+//! rollback, and `undo` gives it up. This file chooses among them by the journal.
 //!
 //! Invariant: a fence is removed only after Tribune has stopped accepting writes, and after every
 //! server has received Tribune's final data.
 
+mod claim;
+mod context;
 mod losses;
+mod rehearsal;
 mod servers;
-mod steps;
+mod switch;
+mod undo;
 
-use std::net::SocketAddr;
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
-use tribune_client::Client;
-use tribune_config::in_place::ConsulProgram;
 
+use self::context::{JOURNAL, Journal, Rollback, Stage};
 use crate::directory::Directory;
-use crate::fence::ServerDir;
-use crate::interruptible;
 use crate::machine::connection::Machine;
 use crate::shell::Shells;
 use crate::supervisor::Supervisor;
 use crate::target::Tribune;
+use crate::{interruptible, saved_commands};
 
 pub(super) const IN_PLACE_FLAG: Flag = Flag::bool(
     "in-place",
@@ -42,55 +40,6 @@ pub(super) const DRY_RUN_FLAG: Flag = Flag::bool(
     "With -in-place or -to-old-servers: only list what Consul cannot keep, and rehearse.",
 );
 
-const JOURNAL: &str = "back-direct.journal";
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Journal {
-    /// The move that has fenced Consul's servers.
-    move_id: String,
-    /// A random id, by which this rollback claims the servers.
-    id: String,
-    is_in_place: bool,
-    stage: Stage,
-    servers: Vec<Server>,
-}
-
-/// One of Consul's servers.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Server {
-    name: String,
-    /// The address of its Raft port.
-    address: SocketAddr,
-    dir: ServerDir,
-    consul: ConsulProgram,
-}
-
-/// How far the rollback has come. Each stage is saved before its first step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Stage {
-    /// Nothing has been changed yet. This stage is never saved.
-    Rehearsing,
-    /// Tribune may be refusing writes, or be stopped.
-    Paused,
-    /// Consul may have been started, and may have accepted writes.
-    Switching,
-}
-
-struct Rollback<'a> {
-    directory: &'a Directory,
-    journal: Journal,
-    /// The machine of each server in the journal, in the same order.
-    machines: Vec<Machine>,
-    supervisor: Supervisor,
-    tribune: Tribune,
-    /// The HTTP API of one of Consul's servers, once it runs.
-    consul: Client,
-    /// How long to wait for each step.
-    time_max: Duration,
-}
-
 /// True if the flags ask for this rollback, or if one is unfinished.
 pub(super) fn is_wanted(flags: &Parsed, directory: &Directory) -> Result<bool, Failure> {
     Ok(flags.bool("in-place") || flags.bool("to-old-servers") || is_under_way(directory)?)
@@ -105,6 +54,7 @@ pub(super) fn run(
     flags: &Parsed,
     directory: &Directory,
 ) -> Result<(), Failure> {
+    let flags = &saved_commands::complete(flags, directory)?;
     let unfinished = directory.load::<Journal>(JOURNAL)?;
     if flags.bool("dry-run") && unfinished.is_some() {
         return Err(Failure::text(
@@ -139,7 +89,7 @@ pub(super) fn run(
         };
         let machines = journal.servers.iter().map(|server| {
             let shell = shells.on(&server.name, server.address.ip());
-            Machine::new(shell, &server.dir.path)
+            Machine::new(shell, server.dir.clone(), &journal.move_id)
         });
         let mut rollback = Rollback {
             directory,
@@ -150,9 +100,21 @@ pub(super) fn run(
             consul,
             time_max,
         };
-        if flags.bool("undo") {
-            return steps::undo(console, flags, &mut rollback).await;
+        if flags.bool("dry-run") {
+            rehearsal::run(console, flags, &rollback).await?;
+            console.line("This datacenter can go back to Consul. Nothing was changed.");
+            return Ok(());
         }
+        if rollback.journal.stage != Stage::Rehearsing && !claim::is_held(&rollback).await {
+            claim::release(&rollback).await?;
+            console.line("The rollback in this directory has ended. Nothing was changed.");
+            return Ok(());
+        }
+        if flags.bool("undo") {
+            return undo::run(console, &mut rollback, flags.bool("force")).await;
+        }
+        saved_commands::save(flags, directory)?;
+        directory.store(JOURNAL, &rollback.journal)?;
         complete(console, flags, &mut rollback).await
     })
 }
@@ -163,37 +125,16 @@ async fn complete(
     flags: &Parsed,
     this: &mut Rollback<'_>,
 ) -> Result<(), Failure> {
-    let Err(failure) = interruptible(steps::run(console, flags, this)).await else {
+    let Err(failure) = interruptible(switch::run(console, flags, this)).await else {
         return Ok(());
     };
-    let reason = failure.text.unwrap_or_default();
-    match this.journal.stage {
-        Stage::Rehearsing => Err(Failure::multiline(format!(
-            "{reason}.\nNothing was changed"
-        ))),
-        Stage::Paused => {
-            console.error_lines(&reason);
-            steps::undo(console, flags, this).await?;
-            Err(Failure::text("The rollback has failed, and was undone"))
-        }
-        Stage::Switching => Err(Failure::multiline(format!(
-            "{reason}.\nThe rollback is not complete. Run this command again to continue it"
-        ))),
+    console.error_lines(&failure.text.unwrap_or_default());
+    if this.journal.stage == Stage::Switching {
+        return Err(Failure::text(
+            "The rollback is not complete. Run this command again to continue it",
+        ));
     }
-}
-
-impl Rollback<'_> {
-    fn servers(&self) -> impl Iterator<Item = (&Server, &Machine)> {
-        self.journal.servers.iter().zip(&self.machines)
-    }
-
-    /// Saves the new stage. It takes effect only if it has reached the disk.
-    fn set_stage(&mut self, stage: Stage) -> Result<(), Failure> {
-        let earlier = std::mem::replace(&mut self.journal.stage, stage);
-        let stored = self.directory.store(JOURNAL, &self.journal);
-        if stored.is_err() {
-            self.journal.stage = earlier;
-        }
-        stored
-    }
+    let is_forced = false;
+    undo::run(console, this, is_forced).await?;
+    Err(Failure::text("The rollback has failed, and was undone"))
 }

@@ -6,12 +6,12 @@ use tribune_cli_base::{Failure, failed};
 use tribune_config::in_place::{ConsulProgram, Handover, LogStore};
 use tribune_ordering::Order as _;
 
-use super::{Journal, Server, Stage};
+use super::context::{Journal, Server, Stage};
 use crate::consul::{self, AgentInfo};
 use crate::directory::Directory;
 use crate::fence;
 use crate::join::try_join_all;
-use crate::machine::connection::Machine;
+use crate::machine::connection::{Machine, NO_MOVE};
 use crate::shell::Shells;
 use crate::target::Tribune;
 
@@ -27,11 +27,10 @@ pub(super) async fn find(
         if !is_in_place {
             return failure;
         }
-        let reason = failure.text.unwrap_or_default();
-        Failure::text(format!(
-            "-http-addr must name a server that runs Tribune. If it runs Consul, there is nothing \
-             to do ({reason})"
-        ))
+        Failure::text(
+            "-http-addr must name a server that runs Tribune, and the token must be a management \
+             token. If the server runs Consul, there is nothing to do",
+        )
     })?;
     if !report.has_leader {
         return Err(Failure::text(
@@ -44,7 +43,7 @@ pub(super) async fn find(
              that in the directory in which it was started",
         ));
     }
-    crate::back::refuse_tribune_clients(tribune, &report).await?;
+    crate::back::fleet::refuse_tribune_clients(tribune, &report).await?;
     tribune.refuse_other_clusters().await?;
 
     let (move_id, mut servers) = if is_in_place {
@@ -69,10 +68,11 @@ async fn replaced_servers(
 ) -> Result<(String, Vec<Server>), Failure> {
     let raft: RaftConfiguration =
         consul::read(&tribune.client, "/v1/operator/raft/configuration").await?;
+    let gossip_keys = consul::gossip_keys_if_encrypted(&tribune.client).await?;
     let searches = raft
         .servers
         .iter()
-        .map(|server| replaced_server(server, shells));
+        .map(|server| replaced_server(server, shells, &gossip_keys));
     let (handovers, servers): (Vec<_>, Vec<_>) = try_join_all(searches).await?.into_iter().unzip();
     let first = handovers.into_iter().next();
     let move_id = first
@@ -84,6 +84,7 @@ async fn replaced_servers(
 async fn replaced_server(
     server: &RaftServer,
     shells: &Shells,
+    gossip_keys: &[String],
 ) -> Result<(Handover, Server), Failure> {
     let name = &server.node;
     let address: std::net::SocketAddr = server
@@ -92,18 +93,20 @@ async fn replaced_server(
         .map_err(failed(format!("{name} has an invalid address")))?;
     let not_replaced = |reason: &dyn std::fmt::Display| {
         Failure::text(format!(
-            "Cannot find the Consul server that {name} has replaced: {reason}. Every server must \
-             be running, and must have moved in place"
+            "Cannot find the Consul server that {name} has replaced: {reason}. If {name} was \
+             added or rebuilt after the move, remove it with `tribune leave`, go back with the \
+             other servers, and then add it to Consul"
         ))
     };
     let shell = shells.on(name, address.ip());
-    let no_hint = "";
-    let found = fence::find(&shell, &server.id, no_hint).await;
+    let found = fence::find_running(&shell, &server.id).await;
     let dir = found.map_err(|error| not_replaced(&error))?;
-    let status = Machine::new(shell, &dir.path).status().await?;
+    let machine = Machine::new(shell, dir.clone(), NO_MOVE);
+    let status = machine.status().await?;
     let handover = status
         .handover
         .ok_or_else(|| not_replaced(&"its data directory has no record of a move"))?;
+    check_files(&machine, dir.pid, gossip_keys).await?;
     let server = Server {
         name: name.clone(),
         address,
@@ -111,6 +114,27 @@ async fn replaced_server(
         consul: handover.consul.clone(),
     };
     Ok((handover, server))
+}
+
+/// Checks that Consul could rejoin the pool with the files of the Tribune agent `pid`.
+async fn check_files(
+    machine: &Machine,
+    pid: Option<i32>,
+    gossip_keys: &[String],
+) -> Result<(), Failure> {
+    let pid = pid.ok_or_else(|| machine.failure("Tribune is not running"))?;
+    let inspection = machine.inspect(pid).await?;
+    if inspection.identity.name != machine.name() {
+        let name = inspection.identity.name;
+        return Err(machine.failure(format!("the files have the node name {name}")));
+    }
+    // A rollback writes the current keys into Consul's keyring file, unless that is disabled.
+    let setting = |key: &str| inspection.settings.get(key);
+    let is_key_in_files = setting("disable_keyring_file").is_some_and(|value| *value == true);
+    if is_key_in_files && !inspection.has_gossip_key(gossip_keys.first()) {
+        return Err(machine.failure("set `encrypt` to the gossip key that is in use now"));
+    }
+    Ok(())
 }
 
 /// Returns the Consul servers that `migrate run` has fenced, and the id of that move.
@@ -124,9 +148,9 @@ fn old_servers(
              directory of the move with -dir, or go back with -prepare",
         )
     };
-    let mut fences = crate::run::fences(directory)?.ok_or_else(not_fenced)?;
+    let mut fences = crate::run::last_move::fences(directory)?.ok_or_else(not_fenced)?;
     let mut servers = Vec::new();
-    for (name, address) in crate::run::old_servers(directory)? {
+    for (name, address) in crate::run::last_move::old_servers(directory)? {
         let dir = fences.dirs.remove(&name).ok_or_else(not_fenced)?;
         let program = if dir.program.is_empty() {
             "consul"
@@ -137,6 +161,7 @@ fn old_servers(
             path: program.into(),
             // Tribune does not read these files, so they need no new check.
             config_paths: Vec::new(),
+            config_format: None,
             datacenter: tribune.config.datacenter.clone(),
             // The server returns without a log, so either format would do.
             log_store: LogStore::BoltDb,
