@@ -156,8 +156,13 @@ fn a_front_door_in_an_agent_keeps_its_routes_until_the_backup_is_restored() {
     client.process.wait_for_log(log).expect("the restore");
     assert_served(address, &["tagged", "named"]);
     let path = format!("/v1/agent/load-balancers/routes?token={MANAGEMENT_TOKEN}");
-    let routes = client.get(&path).expect("the routes");
-    assert!(!routes.contains("new cluster"), "{routes}");
+    // The route from the settings has a query of its own, which notices the restore separately.
+    wait_until("no route reports the new cluster", || {
+        let routes = client.get(&path)?;
+        anyhow::ensure!(!routes.contains("new cluster"), "{routes}");
+        Ok(())
+    })
+    .expect("the restore");
     stop(client);
 }
 
