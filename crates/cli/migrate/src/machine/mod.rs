@@ -42,7 +42,9 @@ pub const COMMAND: Command = Command {
     help: "
 You do not run this command yourself. `migrate run -in-place` and `migrate
 back` start it on each server's machine, and send it requests on its standard
-input.
+input. To check that it works on a server, run it and press Ctrl-D:
+
+    $ {program} migrate machine
 ",
     run: Run::Flags(run),
     ..Command::LOCAL

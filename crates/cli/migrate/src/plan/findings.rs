@@ -395,7 +395,9 @@ pub(super) mod tests {
         };
         let found = [
             of_gap(&usage, Duration::from_secs(6)),
-            of_data(&usage, &survey("1.8.7")),
+            of_server_nodes(&usage, &survey("1.8.7"))
+                .into_iter()
+                .collect(),
         ];
         let text = text(&found.concat());
         assert!(text.contains("short") && text.contains("vault"), "{text}");

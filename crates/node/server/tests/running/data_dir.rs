@@ -208,7 +208,10 @@ fn a_data_directory_of_consul_is_refused_and_left_alone() {
         "{refused}"
     );
     assert!(refused.contains("`tribune snapshot restore`"), "{refused}");
-    assert!(refused.contains("`tribune migrate`"), "{refused}");
+    assert!(
+        refused.contains("`tribune migrate run -in-place`"),
+        "{refused}"
+    );
     assert_eq!(
         std::fs::read_dir(&path).unwrap().count(),
         1,

@@ -33,7 +33,7 @@ fn the_pages_have_every_block_that_a_suite_uses() {
     let pages = texts("docs/user", "md");
     let fences: Vec<&str> = pages
         .lines()
-        .filter(|line| line.starts_with("```"))
+        .filter(|line| line.trim_start().starts_with("```"))
         .collect();
     for (call, ending) in [
         (r#"\.block\("(.+?)""#, ""),

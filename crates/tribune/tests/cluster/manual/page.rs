@@ -65,16 +65,16 @@ pub fn parse(page: &str) -> Result<Vec<Step>, Complaint> {
     while let Some((number, line)) = lines.next() {
         let number = number + 1;
         let complain = |what: String| Err(Complaint { line: number, what });
-        let Some(info) = line.strip_prefix(FENCE) else {
-            if line.trim_start().starts_with(FENCE) {
-                return complain("a fence begins its line".to_owned());
-            }
+        // A block in a numbered step is indented.
+        let (indent, unindented) = line.split_at(line.len() - line.trim_start().len());
+        let Some(info) = unindented.strip_prefix(FENCE) else {
             follows &= line.trim().is_empty();
             continue;
         };
         let mut text = String::new();
         let mut closed = false;
         for (_, line) in lines.by_ref() {
+            let line = line.strip_prefix(indent).unwrap_or(line);
             if line == FENCE {
                 closed = true;
                 break;
@@ -234,6 +234,12 @@ mod tests {
     }
 
     #[test]
+    fn a_block_in_a_list_loses_its_indentation() {
+        let steps = parse("1. Run:\n\n   ```sh\n   one \\\n     two\n   ```\n").unwrap();
+        assert_eq!(steps, [run("one \\\n  two\n", 3, Run::default())]);
+    }
+
+    #[test]
     fn blocks_become_steps_with_their_lines() {
         let page = "# A page\n```sh agent\ntribune agent -dev\n```\nText.\n\
             ```hcl conf/a.hcl\nx = 1\n\
@@ -303,7 +309,6 @@ mod tests {
         check("```sh no-run\none\n```\n", 1, "the reason");
         check("\n```console\n$ one\n```\n", 2, "`sh` blocks");
         check("```sh now\none\n```\n", 1, "not known");
-        check("- a\n  ```sh\n  one\n  ```\n", 2, "begins its line");
         check("```hcl ../x.hcl\n```\n", 1, "outside");
         check("```hcl /etc/x.hcl\n```\n", 1, "outside");
         check(
