@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import shutil
 import signal
 from collections.abc import Iterator
@@ -184,6 +185,21 @@ def test_a_shell_that_goes_silent_does_not_prolong_the_pause(operator: InPlace) 
     assert "Consul's servers serve the datacenter again" in run.log()
     operator.signal_shell(server, signal.SIGKILL)
     operator.finish(PAGE.block("undo"))
+
+
+@with_three_servers
+def test_servers_rejoin_through_client_agents_after_an_undo(operator: InPlace) -> None:
+    """Servers that joined only each other would delete the client's node, and so its session."""
+    (client,) = operator.fleet.clients
+    session = client.api.put("/v1/session/create")["ID"]
+    operator.kill_at(operator.command("run"), "Restoring the data")
+    operator.finish(PAGE.block("undo"))
+    operator.expect(Program.CONSUL)
+    for server in operator.fleet.servers:
+        last_start = server.process.log().rpartition("Starting Consul agent")[2]
+        tried = re.findall(r"serf.lan: serf: Attempting re-join to .* node: (\S+):", last_start)
+        assert tried == [client.name]
+    assert client.api.get(f"/v1/session/info/{session}")
 
 
 @with_three_servers

@@ -88,7 +88,7 @@ def test_the_gossip_key_changes_on_all_agents(fleet: Fleet) -> None:
 
 def test_one_old_server_that_returns_is_named(fleet: Fleet, old_voters: list[Node]) -> None:
     tribune = leader(fleet.servers)
-    old_voters[0].start()
+    start_without_fence(old_voters[0])
     wait_for_status_to_name(tribune, old_voters[0])
     assert tribune.api.put("/v1/kv/one-returned", b"")
     for client in fleet.clients:
@@ -97,7 +97,7 @@ def test_one_old_server_that_returns_is_named(fleet: Fleet, old_voters: list[Nod
 
 def test_two_old_servers_that_return_stop_all_writes(fleet: Fleet, old_voters: list[Node]) -> None:
     tribune = leader(fleet.servers)
-    old_voters[1].start()
+    start_without_fence(old_voters[1])
     leader(old_voters)
     for server in fleet.servers:
         wait_for_status_to_name(server, old_voters[1])
@@ -112,6 +112,12 @@ def test_two_old_servers_that_return_stop_all_writes(fleet: Fleet, old_voters: l
     eventually(lambda: tribune.api.put("/v1/kv/both-stopped", b""), "Tribune to serve again")
     for client in fleet.clients:
         wait_for_key(client, "both-stopped")
+
+
+def start_without_fence(server: Node) -> None:
+    """Plays an operator who deletes the fence, against its advice."""
+    (server.data_dir / "raft/peers.json").unlink()
+    server.start()
 
 
 def live_wan_count(server: Node) -> int:

@@ -12,7 +12,7 @@ from fleet import Settings, leader, running_fleet
 from node import Node, Program
 
 from harness import Load, Sandbox, eventually
-from migration import EMPTY_SERVERS, PAGE, Migration
+from migration import EMPTY_SERVERS, OVERVIEW, PAGE, Migration
 
 NO_TRIBUNE = "-tribune-addr=127.0.0.1:1"
 MUST_CHANGE = 2
@@ -28,7 +28,8 @@ def migration(sandbox: Sandbox) -> Iterator[Migration]:
 
 
 def command(block: str, flags: str) -> str:
-    return f"{PAGE.block(block).rstrip()} {flags}"
+    page = {"status": OVERVIEW, "back": EMPTY_SERVERS}.get(block, PAGE)
+    return f"{page.block(block).rstrip()} {flags}"
 
 
 def one_line(output: str) -> str:

@@ -107,7 +107,7 @@ def test_it_refuses_while_the_servers_are_consuls(consul_fleet: Fleet) -> None:
         _wait_for_sync(node, server)
         assert server.api.get(f"/v1/session/info/{session}")
     server.kill()
-    assert "`tribune migrate`" in _run_tribune(server).stderr
+    assert "`tribune migrate run -in-place`" in _run_tribune(server).stderr
     assert not (server.data_dir / "tribune").exists()
 
 

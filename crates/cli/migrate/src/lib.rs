@@ -19,6 +19,7 @@ mod in_place;
 mod join;
 pub mod machine;
 pub mod plan;
+mod rejoin;
 mod roll_call;
 pub mod run;
 mod saved_commands;

@@ -89,6 +89,11 @@ async fn restore_consul(
         let keeps_copy = may_have_served;
         machine.perform(Task::RemoveTribune { keeps_copy }).await?;
     }
+    if this.journal.stage == Stage::Paused && !this.journal.agents.is_empty() {
+        let servers = this.journal.servers.iter();
+        let names: Vec<&str> = servers.map(|server| server.name.as_str()).collect();
+        machine.rejoin_through_clients(&names).await;
+    }
     machine.remove_fence().await?;
 
     let status = machine.status().await?;

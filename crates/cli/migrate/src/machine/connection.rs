@@ -92,6 +92,10 @@ impl Machine {
         }
     }
 
+    pub async fn rejoin_through_clients(&self, servers: &[&str]) {
+        crate::rejoin::through_clients(&self.shell, &self.dir, servers).await;
+    }
+
     pub async fn remove_fence(&self) -> Result<(), Failure> {
         let removed = fence::remove(&self.shell, &self.dir, &self.move_id).await;
         removed.map_err(|error| self.failure(format!("cannot remove the fence: {error}")))

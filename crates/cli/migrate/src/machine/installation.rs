@@ -17,6 +17,7 @@ use super::file_errors::{about, unless_missing};
 use super::protocol::Installation;
 use super::raft_files::{self, BOLT_FILE, SNAPSHOTS_DIR, WAL_DIR};
 use super::{consul_program, work_dir};
+use crate::rejoin::MEMBERS_FILE;
 
 /// The data that a server has from before the move.
 const OLD_DATA: [&str; 3] = [BOLT_FILE, WAL_DIR, SNAPSHOTS_DIR];
@@ -29,7 +30,6 @@ const TOKENS_FILE: &str = "acl-tokens.json";
 /// The kinds of saved tokens that have the same name in Tribune and in all versions of Consul.
 const TOKEN_KINDS: [&str; 3] = ["default", "agent", "replication"];
 const KEYRING_FILES: [&str; 2] = ["serf/local.keyring", "serf/remote.keyring"];
-const MEMBERS_FILE: &str = "serf/local.snapshot";
 
 /// Checks that Consul accepts its configuration files, which may have gained settings that only
 /// Tribune knows. Returns Consul's version.

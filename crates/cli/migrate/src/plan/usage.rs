@@ -90,7 +90,10 @@ impl Usage {
     }
 
     fn add_session(&mut self, session: &SessionRow) {
-        let name = format!("{:?} of {}", session.name, session.node);
+        let name = match session.name.as_str() {
+            "" => format!("{} of {}", session.id, session.node),
+            name => format!("{name:?} of {}", session.node),
+        };
         if session.ttl_ms > 0 {
             self.session_ttls
                 .push((Duration::from_millis(session.ttl_ms), name.clone()));

@@ -106,6 +106,14 @@ impl Machines {
         Ok(intact_count == fences.dirs.len())
     }
 
+    /// Prepares the fenced servers to find the client agents when they start again.
+    pub async fn rejoin_through_clients(&self, fences: &Fences) {
+        let names: Vec<&str> = fences.dirs.keys().map(String::as_str).collect();
+        for (shell, dir) in self.with_dirs(fences) {
+            crate::rejoin::through_clients(shell, dir, &names).await;
+        }
+    }
+
     /// Removes the move's own fences. The first one goes last, so it holds the lock until the end.
     pub async fn remove(&self, fences: &Fences) -> FenceErrors {
         let mut errors = FenceErrors::new();

@@ -50,6 +50,9 @@ impl Undo<'_> {
 
         let machines = Machines::new(self.flags, &journal.servers);
         let foreign_fence = machines.are_intact(&journal.fences).await.err();
+        if !journal.agents.is_empty() {
+            machines.rejoin_through_clients(&journal.fences).await;
+        }
         let errors = machines.remove(&journal.fences).await;
         // If another move has fenced a server, remove only this move's fences, and start nothing.
         if let Some(refusal) = foreign_fence {

@@ -104,9 +104,7 @@ async fn installation(
     this: &Rollback<'_>,
     members: &[consul::Member],
 ) -> Result<Installation, Failure> {
-    // A returning server joins through the first member that answers. If that were another
-    // returning server, both could miss the client agents, and Consul's leader would delete their
-    // nodes. So list only client agents, if there are any.
+    // List only client agents, if there are any. The module `rejoin` explains why.
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
     if alive.iter().any(|member| !member.is_server()) {
         alive.retain(|member| !member.is_server());
