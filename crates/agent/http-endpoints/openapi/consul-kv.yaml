@@ -518,6 +518,30 @@ components:
           items: {$ref: '#/components/schemas/KeyListener'}
           description: The clients that only watch the keys.
         Incomplete: {type: boolean, description: Whether access control hides some of the nodes.}
+        Applications:
+          type: array
+          items: {$ref: '#/components/schemas/ApplicationStatus'}
+          description: >-
+            The applications that listen to the keys as Nacos configurations. Absent if there are
+            none.
+    ApplicationStatus:
+      description: >-
+        The instances of one application that listen to a key through one agent, and that either
+        all have its current value, or all lack it.
+      type: object
+      required: [Node, Key, Name, Current, Instances, Addresses]
+      properties:
+        Node: {type: string, description: The node whose agent the instances use.}
+        Key: {type: string, description: The name of the key.}
+        Name:
+          type: string
+          description: The name that the application has given itself. It may be empty.
+        Current: {type: boolean, description: Whether the instances have the current value.}
+        Instances: {type: integer, minimum: 0, description: The number of instances.}
+        Addresses:
+          type: array
+          items: {type: string}
+          description: Up to five IP addresses of the instances.
     TxnOperation:
       description: One operation of a transaction. Set one of its fields.
       type: object
