@@ -18,9 +18,15 @@ _SUITE = Path(__file__).parent
 
 
 class EurekaServer:
-    """A single server, whose responses show every change at once."""
+    """A single server. With `read_cache`, which is Eureka's default, changes take up to 30 s."""
 
-    def __init__(self, sandbox: Sandbox, *flags: str, jvm_flags: Sequence[str] = SMALL_JVM) -> None:
+    def __init__(
+        self,
+        sandbox: Sandbox,
+        *flags: str,
+        read_cache: bool = False,
+        jvm_flags: Sequence[str] = SMALL_JVM,
+    ) -> None:
         self.registry = Registry("127.0.0.1", free_port())
         self.process = sandbox.start(
             "eureka",
@@ -32,7 +38,7 @@ class EurekaServer:
             "--eureka.client.register-with-eureka=false",
             "--eureka.client.fetch-registry=false",
             "--eureka.server.enable-self-preservation=false",
-            "--eureka.server.use-read-only-response-cache=false",
+            f"--eureka.server.use-read-only-response-cache={str(read_cache).lower()}",
             *flags,
         )
         self.process.wait_until(lambda: self.registry.read("apps/"), "Eureka's server to start")
