@@ -1092,7 +1092,8 @@ components:
           type: string
           description: >-
             The part that serves requests: `dns`, `dns-forwarding`, `http-api`, `api-lookups`,
-            `api-access`, `api-connections`, `route`, `mesh-calls` or `consul-agent`. For a
+            `api-access`, `api-connections`, `route`, `mesh-calls`, `consul-agent` or
+            `registry-api`. For a
             background job, one of:
             `listener`, `anti-entropy`, `checks`, `server-connection`, `join`, `disk`, `clock`,
             `reload`, `certificate`, `balancer-updates`, `removed-balancer`, `proxy-updates`,

@@ -93,6 +93,9 @@ pub enum Part {
     MeshCalls,
     /// Requests that a server answers for one of Consul's agents. The name is that agent's node.
     ConsulAgent,
+    /// Requests in the protocol of another service registry. The name says which protocol and which
+    /// kind of request, as in `Eureka writes`.
+    RegistryApi,
 
     /// The job that tests whether a port can be reached. The name is the listener's address.
     Listener,
@@ -158,6 +161,7 @@ impl Part {
             | Part::Route
             | Part::MeshCalls
             | Part::ConsulAgent
+            | Part::RegistryApi
             | Part::Other => false,
             Part::Listener
             | Part::AntiEntropy

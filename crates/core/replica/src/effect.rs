@@ -153,6 +153,8 @@ pub enum Notice {
     /// The wall clock of this machine is ahead of the timestamps in the log, or behind them if the
     /// number is negative.
     ClockDiffers { ahead_ms: i64 },
+    /// The leader removes an agentless instance, because nobody has renewed this lease in time.
+    LeaseEnded(std::sync::Arc<tribune_state::catalog::CheckRow>),
 }
 
 /// A state to publish, with the events that have occurred since the last published state.

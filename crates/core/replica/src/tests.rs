@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tribune_state::backup::BackupCommand;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH,
-    SERVER_SERVICE, ServiceRow, serf_health,
+    SERVER_SERVICE, ServiceRow, agentless, serf_health,
 };
 use tribune_state::cluster_settings::{
     AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, LeaveReason, Mode, ServerRow,
@@ -619,7 +619,7 @@ fn the_level_rises_no_further_than_this_program_knows() {
     };
     assert_eq!(
         why.to_string(),
-        "the level cannot rise: level 23 is above 22, the highest that this program knows"
+        "the level cannot rise: level 24 is above 23, the highest that this program knows"
     );
     assert_eq!(rig.log.len(), last, "nothing is written");
     assert_eq!(rig.replica.view().system().level, LEVEL_FIRST);
@@ -656,7 +656,7 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     assert_eq!(
         why.as_deref(),
         Some(
-            "committed entry 2 raises the level: level 23 is above 22, the highest that this \
+            "committed entry 2 raises the level: level 24 is above 23, the highest that this \
              program knows: run the later version that wrote it"
         )
     );
@@ -1097,7 +1097,88 @@ fn change_mode(mode: Mode) -> Command {
     Command::System(SystemCommand::Mode(mode))
 }
 
+fn leased_instance(id: &str) -> Command {
+    let service = ServiceRow {
+        id: id.into(),
+        service: "web".into(),
+        ..ServiceRow::default()
+    };
+    let check = CheckRow {
+        id: agentless::check_id(&service.id),
+        service_id: service.id.clone(),
+        kind: agentless::LEASE_CHECK.into(),
+        timeout: "10s".into(),
+        ..CheckRow::default()
+    };
+    Command::Catalog(CatalogCommand::Register(Box::new(Register {
+        node: agentless::node_row("dc1"),
+        skip_node_update: true,
+        service: Some(service),
+        checks: vec![check],
+    })))
+}
+
+#[test]
+fn a_lease_ends_unless_it_is_renewed_in_the_name_of_its_service() {
+    let mut rig = Rig::at_highest_level();
+    rig.write(leased_instance("a"));
+    rig.write(leased_instance("b"));
+    rig.advance(Duration::from_secs(9));
+    assert_eq!(rig.missing_leases("web", &["a", "c"]), ["c"]);
+    assert_eq!(rig.missing_leases("other", &["b"]), ["b"]);
+    assert_eq!(rig.agentless_instances(), ["a", "b"]);
+    rig.advance(Duration::from_secs(2));
+    assert_eq!(rig.agentless_instances(), ["a"]);
+    rig.advance(Duration::from_secs(9));
+    assert_eq!(rig.agentless_instances(), [""; 0]);
+}
+
+#[test]
+fn a_new_leader_gives_each_lease_its_full_time() {
+    let mut rig = Rig::at_highest_level();
+    rig.write(leased_instance("a"));
+    rig.advance(Duration::from_secs(9));
+    let mut rig = start(rig.log, rig.hard_state);
+    rig.advance(Duration::from_secs(9));
+    assert_eq!(rig.agentless_instances(), ["a"]);
+    rig.advance(Duration::from_secs(3));
+    assert_eq!(rig.agentless_instances(), [""; 0]);
+}
+
+#[test]
+fn a_lease_whose_end_is_in_the_log_cannot_be_renewed() {
+    let mut rig = Rig::at_highest_level();
+    rig.write(leased_instance("a"));
+    rig.advance(Duration::from_millis(9800));
+    while !rig.unsynced {
+        rig.now += TICK;
+        rig.run(Vec::new(), false);
+    }
+    assert_eq!(rig.agentless_instances(), ["a"]);
+    assert_eq!(rig.missing_leases("web", &["a"]), ["a"]);
+}
+
 impl Rig {
+    /// Renews leases, and returns the instances that have none.
+    fn missing_leases(&mut self, service: &str, ids: &[&str]) -> Vec<String> {
+        let ids = ids.iter().map(|id| (*id).into()).collect();
+        let input = Input::Signal {
+            request: RequestId(1000),
+            signal: Signal::RenewLeases(service.into(), ids),
+        };
+        self.run(vec![input], !self.unsynced);
+        let Some(Ok(SignalOutcome::MissingLeases(missing))) = self.signalled.pop() else {
+            panic!("an answer to the renewal")
+        };
+        missing.iter().map(ToString::to_string).collect()
+    }
+
+    fn agentless_instances(&self) -> Vec<String> {
+        let view = self.replica.view();
+        let rows = view.catalog().services_on(&agentless::NODE.into());
+        rows.map(|row| row.id.to_string()).collect()
+    }
+
     fn at_highest_level() -> Rig {
         let mut rig = start(Vec::new(), HardState::default());
         rig.write(raise(LEVEL_MAX.0));

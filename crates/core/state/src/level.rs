@@ -129,8 +129,12 @@ pub const LEVEL_OUTCOMES: Level = Level(21);
 /// From this version on, a mute can be limited to warnings, and reports of outcomes have an order.
 pub const LEVEL_WARNING_MUTES: Level = Level(22);
 
+/// From this version on, the leader keeps the leases of agentless instances, and agents can report
+/// which version of a key their applications have.
+pub const LEVEL_LEASES: Level = Level(23);
+
 /// The newest version of the log format that this build of Tribune supports.
-pub const LEVEL_MAX: Level = LEVEL_WARNING_MUTES;
+pub const LEVEL_MAX: Level = LEVEL_LEASES;
 
 /// The error for data that a newer Tribune has written in a format version that this build does not
 /// support.

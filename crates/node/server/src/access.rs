@@ -143,6 +143,9 @@ pub(super) async fn filter_reports(
             let any_prefix = Key::default();
             reports.retain_mut(|report| report.keep(&any_prefix, &filter))
         }
+        SignalOutcome::Applications(statuses) => statuses.retain(|status| {
+            filter.shows(Resource::Key, &status.key) && filter.shows(Resource::Node, &status.node)
+        }),
         SignalOutcome::Traffic(pairs) => {
             pairs.retain(|(to, from, _)| is_visible(to) && is_visible(from))
         }

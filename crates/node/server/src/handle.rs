@@ -350,6 +350,7 @@ impl Server {
             .await;
         if let Ok(
             reports @ (SignalOutcome::Reports(..)
+            | SignalOutcome::Applications(_)
             | SignalOutcome::Traffic(_)
             | SignalOutcome::Calls(_)),
         ) = &mut outcome

@@ -88,6 +88,14 @@ impl Losses {
         }
     }
 
+    /// Records a row of an agentless instance, which the export leaves out.
+    pub fn add_agentless(&mut self, row: &Row) {
+        if let Row::Service(service) = row {
+            let loss = "The instances of Eureka's and Nacos' clients are left out";
+            self.record(loss, &format!("service {:?}", service.id.as_str()));
+        }
+    }
+
     /// Returns one sentence for each loss.
     pub fn finish(self) -> Vec<String> {
         let mut sentences = Vec::new();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_state::NodeName;
-use tribune_state::catalog::{NodeRow, SERVER_SERVICE};
+use tribune_state::catalog::{NodeRow, SERVER_SERVICE, agentless};
 use tribune_state::kv::KvRow;
 
 use super::losses::Losses;
@@ -157,6 +157,10 @@ fn write_records(
         if is_of_server_service(&row) {
             return Ok(());
         }
+        if is_agentless(&row) {
+            losses.add_agentless(&row);
+            return Ok(());
+        }
         losses.add(&row);
         put_row(&mut buffer, &row, &mut nodes)?;
         match row {
@@ -185,6 +189,17 @@ fn write_records(
         size: size + buffer.len() as u64,
         losses,
     })
+}
+
+/// True for the rows of agentless instances. An export leaves them out, because Consul would never
+/// remove them, and refuses to restore some of their metadata.
+fn is_agentless(row: &Row) -> bool {
+    match row {
+        Row::Node(node) => agentless::is_node(&node.node),
+        Row::Service(service) => agentless::is_node(&service.node),
+        Row::Check(check) => agentless::is_node(&check.node),
+        _ => false,
+    }
 }
 
 /// True for the rows that list Tribune's servers as the service `consul`. An export leaves them

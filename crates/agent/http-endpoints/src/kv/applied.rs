@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
+use tribune_api::push::{ApplicationStatus, Applied, NodeProgress, NodeState, Written};
 use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError};
@@ -23,6 +23,15 @@ use super::common::{number, target};
 /// The index to ask for if a request has no `applied=<index>`. It means that a node counts as up to
 /// date only if it has the newest values of the requested KV keys.
 const NEWEST_INDEX: u64 = u64::MAX;
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AppliedAnswer {
+    #[serde(flatten)]
+    applied: Applied,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    applications: Vec<ApplicationStatus>,
+}
 
 /// Reports, for each node that copies these KV keys to files or programs, whether the node is up to
 /// date. The query parameters choose what "up to date" means:
@@ -108,10 +117,17 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     let listeners = reports.iter().flat_map(|held| &held.report.listeners);
     let listeners = listeners
         .filter(|listener| listener.follows(wanted_keys.key.as_bytes(), wanted_keys.is_prefix));
-    let body = Applied {
-        nodes: nodes.collect(),
-        listeners: listeners.cloned().collect(),
-        incomplete: followers.iter().any(Follower::is_hidden),
+    let mut applications = applications(api, &wanted_keys.key, &call.caller).await?;
+    if !wanted_keys.is_prefix {
+        applications.retain(|status| status.key.as_bytes() == wanted_keys.key.as_bytes());
+    }
+    let body = AppliedAnswer {
+        applied: Applied {
+            nodes: nodes.collect(),
+            listeners: listeners.cloned().collect(),
+            incomplete: followers.iter().any(Follower::is_hidden),
+        },
+        applications,
     };
     Ok(api
         .meta(followers.shared(), options)
@@ -154,6 +170,21 @@ fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
         error,
         age_ms,
         syncs: report.syncs.clone(),
+    }
+}
+
+/// Asks the leader which applications have the current values of the keys under `prefix`.
+async fn applications(
+    api: &Api,
+    prefix: &Key,
+    caller: &Caller,
+) -> Result<Vec<ApplicationStatus>, ClusterError> {
+    let signal = Signal::Applications(prefix.clone());
+    match api.cluster.signal(signal, caller.clone()).await {
+        Ok(SignalOutcome::Applications(statuses)) => Ok(statuses),
+        // Older servers do not know this request.
+        Ok(_) | Err(ClusterError::UnknownRequest) => Ok(Vec::new()),
+        Err(error) => Err(error),
     }
 }
 

@@ -174,6 +174,8 @@ const OTHERWISE: &[&str] = &[
     "audit.",
     "auto_encrypt.token",
     "connect.ca_config",
+    "eureka.",
+    "nacos.",
     "hardened",
     "keeper",
     "kv_replication",

@@ -32,7 +32,7 @@ pub fn describe_requests(requests: &FailedRequests) -> String {
     let noun = match requests.part {
         Part::Dns => "DNS lookups",
         Part::DnsForwarding => "forwarded DNS questions",
-        Part::HttpApi | Part::ApiAccess => "API requests",
+        Part::HttpApi | Part::ApiAccess | Part::RegistryApi => "API requests",
         Part::ApiLookups => "API lookups",
         Part::ApiConnections => "API connections",
         Part::Route => "balanced requests",

@@ -140,6 +140,7 @@ fn of_agent(problem: &Problem) -> String {
         Part::Route => format!("Requests to the route {name} fail on {nodes}."),
         Part::MeshCalls => format!("Calls in the mesh fail on {nodes}."),
         Part::ConsulAgent => format!("Requests of Consul's agent {name} fail on {nodes}."),
+        Part::RegistryApi => format!("{name} fail on {nodes}."),
         Part::Listener => format!("The listener at {name} does not work on {nodes}."),
         Part::AntiEntropy => {
             format!("The services and checks of {nodes} do not reach the catalog.")

@@ -13,8 +13,10 @@ mod acl;
 pub(crate) mod admission;
 mod ageing;
 mod agent_tokens;
+mod applications;
 pub(crate) mod coordinates;
 pub(crate) mod disk_space;
+mod leases;
 pub(crate) mod leave;
 pub(crate) mod node_reconciliation;
 mod outcome_reports;
@@ -46,6 +48,7 @@ use crate::consul_members::ServingPolicy;
 use crate::leader::ageing::IdleLog;
 use crate::leader::coordinates::Coordinates;
 use crate::leader::disk_space::DiskSpace;
+use crate::leader::leases::Leases;
 use crate::leader::node_reconciliation::PoolNodes;
 use crate::leader::registration::OwnRegistration;
 use crate::leader::restore::RestoreWatch;
@@ -167,7 +170,7 @@ impl Leader {
     ///
     /// | Task | Needs `accepts_writes` | Needs ample space |
     /// |---|---|---|
-    /// | Expired sessions, pushes, pool nodes | yes | no |
+    /// | Expired sessions and leases, pushes, pool nodes | yes | no |
     /// | Coordinates | yes | yes |
     /// | Own registration, idle log | no | yes |
     /// | Tombstones, deleted keys, stalled restore | no | no |
@@ -185,6 +188,7 @@ impl Leader {
             for id in self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX) {
                 commands.push(Command::Session(SessionCommand::Destroy(id)));
             }
+            commands.extend(self.state.leases.tick(now, view));
         }
         if accepts_writes && has_ample_space {
             for rows in self.state.coordinates.tick(now) {
@@ -234,14 +238,15 @@ impl Leader {
         }))
     }
 
-    /// Restarts the leader's paused tasks when the cluster accepts writes again. Every session gets
-    /// its full TTL again, and the catalog is reconciled with the gossip pool.
+    /// Restarts the leader's paused tasks when the cluster accepts writes again. Every session and
+    /// lease gets its full time again, and the catalog is reconciled with the gossip pool.
     fn resume(&mut self, now: Duration, view: &View) {
         for row in view.sessions().iter() {
             if !self.state.sessions.is_ending(row.id) {
                 self.state.sessions.arm(now, row.id, row.ttl_ms);
             }
         }
+        self.state.leases.restart_all(now, view);
         self.pool.begin(now);
     }
 
@@ -318,6 +323,8 @@ impl Leader {
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
     pub sessions: SessionTtl,
+    /// The deadlines of the leases of agentless instances.
+    pub leases: Leases,
     /// The nodes' network coordinates that wait to be written to the log.
     pub coordinates: Coordinates,
     /// The version of the data format to which this leader has proposed to upgrade the cluster. The
@@ -352,6 +359,8 @@ pub(crate) struct LeaderState {
     /// Tracks the nodes that sync KV keys to local files: which version of the keys each node has,
     /// and the timers of changes that are rolled out to the nodes in stages.
     pub pushes: pushes::Pushes,
+    /// Which applications have the current values of the keys that they follow.
+    pub applications: applications::Applications,
     /// Cancels a restore that stops making progress.
     restore: RestoreWatch,
     /// Frees space while the disk is nearly full. Tribune keeps a history of each key's old values,
@@ -367,7 +376,7 @@ impl LeaderState {
         view.system().level.max(self.level)
     }
 
-    /// Resets everything for a new leader: every session gets its full time to live.
+    /// Resets everything for a new leader: every session and lease gets its full time.
     pub fn reset(&mut self, now: Duration, view: &View) {
         *self = LeaderState {
             traffic: traffic::Traffic::new(now),
@@ -379,12 +388,14 @@ impl LeaderState {
         for row in view.sessions().iter() {
             self.sessions.arm(now, row.id, row.ttl_ms);
         }
+        self.leases.restart_all(now, view);
     }
 
-    /// Starts the TTL timer of each session that `events` create, and removes the timer of each
-    /// session that they end.
+    /// Starts the timer of each session and lease that `events` create, and removes the timer of
+    /// each one that they end.
     pub fn apply_events(&mut self, now: Duration, view: &View, events: &[Event]) {
         for event in events {
+            self.leases.apply_event(now, view, event);
             let Event::Session { id, removed, .. } = event else {
                 continue;
             };

@@ -347,6 +347,17 @@ fn carry_out_signal(replica: &mut ReplicaState, signal: &Signal) -> SignalProgre
         Signal::SessionRenew(id) => {
             state.renew_session(replica.clock.now(), replica.log.view(), *id)
         }
+        Signal::RenewLeases(service, instances) => {
+            let view = replica.log.view();
+            SignalOutcome::MissingLeases(state.leases.renew(moment.now, view, service, instances))
+        }
+        Signal::ReportApplications(node, statuses) => {
+            state.applications.keep(moment.now, node, statuses);
+            SignalOutcome::Done
+        }
+        Signal::Applications(prefix) => {
+            SignalOutcome::Applications(state.applications.list(moment.now, prefix))
+        }
         Signal::Coordinate(update) => {
             state.coordinates.put(update);
             SignalOutcome::Done

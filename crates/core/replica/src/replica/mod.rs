@@ -410,6 +410,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         cluster::stand_by_if_new(replica);
         let (leader_tasks, context) = replica.leader_context();
         leader_tasks.tick(context);
+        for notice in leader_tasks.state.leases.take_notices() {
+            effects.push(Effect::Notice(notice));
+        }
         // Call `set_disk_space` on every tick, even if the free space is unchanged, because it also
         // checks a timeout. A leader with a full disk queues writes while it waits for another
         // server to take over, and this call fails them once that wait has run out.

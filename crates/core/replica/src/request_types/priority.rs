@@ -70,11 +70,15 @@ impl Priority {
     /// priority. Storing a coordinate or another kind of report gets the priority of a write.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
-            Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,
+            Signal::SessionRenew(_)
+            | Signal::RenewLeases(..)
+            | Signal::TransferLeadership { .. } => Priority::Essential,
             Signal::ReportUsage(_)
             | Signal::Usage(_)
             | Signal::Reports { .. }
             | Signal::Failures
+            | Signal::ReportApplications(..)
+            | Signal::Applications(_)
             | Signal::Traffic
             | Signal::ReportTraffic(..)
             | Signal::Calls(_)

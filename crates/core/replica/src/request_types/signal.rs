@@ -13,11 +13,13 @@ use tribune_positional::DeserializePositional;
 use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::cluster_settings::ServerRow;
 use tribune_state::coordinate::CoordinateRow;
+use tribune_state::ids::{ServiceId, ServiceName};
 use tribune_state::level::{
-    LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_OUTCOMES,
-    LEVEL_RELAY, LEVEL_SAFETY, LEVEL_WARNING_MUTES, Level,
+    LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LEASES, LEVEL_LOCKS, LEVEL_MESH,
+    LEVEL_OUTCOMES, LEVEL_RELAY, LEVEL_SAFETY, LEVEL_WARNING_MUTES, Level,
 };
 use tribune_state::mesh_traffic::{CallReport, Calls, PairList, PairSelection};
+use tribune_state::push::ApplicationStatus;
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::{Key, NodeName, SessionId};
 
@@ -101,6 +103,12 @@ pub enum Signal {
     Time,
     /// Stores the report of what has recently failed in an agent or a balancer.
     ReportOutcomes(Box<OutcomeReport>),
+    /// Restarts the leases of these agentless instances, which all belong to one service.
+    RenewLeases(ServiceName, Vec<ServiceId>),
+    /// Stores a node's report of which applications have the current values of their keys.
+    ReportApplications(NodeName, Vec<ApplicationStatus>),
+    /// Returns what `ReportApplications` has stored about the keys under this prefix.
+    Applications(Key),
 }
 
 impl Signal {
@@ -125,6 +133,9 @@ impl Signal {
             Signal::ReportUnordered(_) | Signal::Outcomes | Signal::Time => LEVEL_OUTCOMES,
             // Ordered reports were added in the same level as the mutes of warnings.
             Signal::ReportOutcomes(_) => LEVEL_WARNING_MUTES,
+            Signal::RenewLeases(..) | Signal::ReportApplications(..) | Signal::Applications(_) => {
+                LEVEL_LEASES
+            }
         }
     }
 
@@ -134,7 +145,7 @@ impl Signal {
         Some(match self {
             // These requests need no permission. Instead, whatever the caller may not read is
             // removed from their answers.
-            Signal::Failures | Signal::Traffic => return None,
+            Signal::Failures | Signal::Traffic | Signal::Applications(_) => return None,
             Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
             // An agent must be able to report that its token has stopped working. Like gossip,
             // these requests are open to every member of the cluster.
@@ -144,7 +155,10 @@ impl Signal {
             Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),
             Signal::ReportCalls(report) => Resource::Service.write(&report.service),
             Signal::ReportTraffic(service, _) => Resource::Service.write(service),
-            Signal::ReportTokens(node, _) => Resource::Node.write(node),
+            Signal::RenewLeases(service, _) => Resource::Service.write(service),
+            Signal::ReportTokens(node, _) | Signal::ReportApplications(node, _) => {
+                Resource::Node.write(node)
+            }
             Signal::Tokens | Signal::AskForTokens | Signal::TokenReports => Resource::Acl.write(""),
             Signal::SessionRenew(_) => Resource::Session.write(node_of_session),
             Signal::Coordinate(row) => Resource::Node.write(&row.node),
@@ -200,6 +214,9 @@ pub enum SignalOutcome {
     Outcomes(HeldOutcomes),
     /// The time by the leader's wall clock, in milliseconds since 1970.
     Time(u64),
+    /// The reply to `Signal::RenewLeases`: the instances whose leases could not be renewed.
+    MissingLeases(Vec<ServiceId>),
+    Applications(Vec<ApplicationStatus>),
 }
 
 /// The ACL tokens that agents have told the leader they use, and the agents that have yet to tell

@@ -21,7 +21,7 @@ use super::{Access, AclCommand, AclKind, Denial, Permissions};
 use crate::backup::BackupCommand;
 use crate::catalog::{
     CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, SERF_HEALTH,
-    ServiceRow, check_id_of, refuse_strange_checks, service_id_of,
+    ServiceRow, agentless, check_id_of, refuse_strange_checks, service_id_of,
 };
 use crate::cluster_settings::SystemCommand;
 use crate::history::HistoryCommand;
@@ -289,10 +289,11 @@ impl CatalogWrite<'_> {
         Ok(NOT_REFUSED)
     }
 
-    /// True if the registration would create its node or change one of the node's fields.
+    /// True if the registration would create its node or change one of the node's fields. The node
+    /// of agentless instances belongs to nobody, so it counts as if it had always existed.
     fn changes_node(&self, register: &Register) -> bool {
         let Some(old) = self.tables.node(&register.node.node) else {
-            return true;
+            return register.node != agentless::node_row(&register.node.datacenter);
         };
         if register.skip_node_update {
             return false;

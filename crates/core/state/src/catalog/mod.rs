@@ -3,6 +3,7 @@
 //! Source: Consul 2.1 documentation of the catalog and health APIs; recordings catalog/*,
 //! health/*.
 
+pub mod agentless;
 mod api;
 mod built_in;
 mod callers;

@@ -15,7 +15,9 @@ pub(crate) mod rules;
 mod witnesses;
 mod write;
 
-pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
+pub use tribune_api::push::{
+    ApplicationStatus, KeysVersion, Listener, NodeProgress, NodeState, SyncStatus,
+};
 
 pub use self::errors::{STOPPED_BY_HAND, has_failed};
 pub use self::parts::commands;

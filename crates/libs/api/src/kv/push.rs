@@ -191,6 +191,21 @@ pub struct Applied {
     pub incomplete: bool,
 }
 
+/// The instances of one application that follow a key through one agent, and that either all have
+/// its current value, or all lack it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ApplicationStatus {
+    pub node: String,
+    pub key: String,
+    /// The name that the application has given itself. It may be empty.
+    pub name: String,
+    pub current: bool,
+    pub instances: u32,
+    /// The addresses of the first few instances.
+    pub addresses: Vec<String>,
+}
+
 /// Describes whether one node has written the current values of the KV keys to its files, or passed
 /// them to its programs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

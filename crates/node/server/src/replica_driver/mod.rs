@@ -420,6 +420,12 @@ fn report_notice(notice: Notice) {
         Notice::HandsOver(reason) => report_hand_over(reason),
         Notice::ClockJumped { by_ms } => report_clock_jump(by_ms),
         Notice::ClockDiffers { ahead_ms } => report_clock_skew(ahead_ms),
+        Notice::LeaseEnded(check) => tracing::warn!(
+            service = %check.service_name,
+            instance = %check.service_id,
+            lease = %check.timeout,
+            "removed an instance, because its application has stopped renewing its lease"
+        ),
         Notice::Returned(server) => {
             tracing::info!(name = %server.name, address = server.address, "a server is back");
         }

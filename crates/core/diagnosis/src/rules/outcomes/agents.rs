@@ -130,7 +130,8 @@ fn severity(failing: &FailingActivity<'_>) -> Severity {
         | Part::ApiLookups
         | Part::Route
         | Part::MeshCalls
-        | Part::ConsulAgent => failing.severity_of_requests(),
+        | Part::ConsulAgent
+        | Part::RegistryApi => failing.severity_of_requests(),
         // Without these jobs, the catalog is wrong or clients get no answer.
         Part::AntiEntropy | Part::Checks | Part::ServerConnection | Part::Listener => {
             Severity::Critical

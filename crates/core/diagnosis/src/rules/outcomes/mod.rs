@@ -167,7 +167,7 @@ impl<'a> FailingActivity<'a> {
                 dependencies.push(Dependency::balancer_tokens_on(node));
             }
             Part::ServerConnection => dependencies.push(Dependency::agent_of(node)),
-            Part::AntiEntropy | Part::HttpApi | Part::ConsulAgent => {
+            Part::AntiEntropy | Part::HttpApi | Part::ConsulAgent | Part::RegistryApi => {
                 dependencies.push(Dependency::Writes);
             }
             Part::BalancerUpdates if self.reporter.kind == ReporterKind::Balancer => {
@@ -190,6 +190,7 @@ fn waits_only_for_servers(part: Part) -> bool {
         Part::Dns
             | Part::HttpApi
             | Part::ConsulAgent
+            | Part::RegistryApi
             | Part::AntiEntropy
             | Part::ServerConnection
             | Part::Clock

@@ -1,0 +1,137 @@
+//! The deadlines of the leases of agentless instances. The leader removes an instance from the
+//! catalog if nobody renews its lease in time.
+//!
+//! Only the leader knows the deadlines, so a renewal needs no log entry. A new leader starts each
+//! lease again. Invariant: a lease never ends before its duration has passed without a renewal.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, agentless};
+use tribune_state::deadlines::Deadlines;
+use tribune_state::ids::{ServiceId, ServiceName};
+use tribune_state::{Command, Event, View};
+
+use crate::effect::Notice;
+
+/// The most instances that one log entry removes.
+const REMOVALS_PER_ENTRY_MAX: usize = 256;
+/// A removal that has not been applied after this time is proposed again.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    deadlines: Deadlines<ServiceId>,
+    /// The instances whose removal has been proposed. It is too late to renew their leases.
+    ending: BTreeSet<ServiceId>,
+    /// The leases that have ended since the last call of `take_notices`.
+    notices: Vec<Notice>,
+}
+
+impl Leases {
+    /// Gives every lease in the catalog its full duration.
+    pub fn restart_all(&mut self, now: Duration, view: &View) {
+        *self = Leases::default();
+        for check in view.catalog().checks_on(&agentless::NODE.into()) {
+            self.start(now, check);
+        }
+    }
+
+    /// Starts the leases of instances that were just written, and forgets those of removed ones.
+    pub fn apply_event(&mut self, now: Duration, view: &View, event: &Event) {
+        match event {
+            Event::Check { node, id, .. } if agentless::is_node(node) => {
+                if let Some(check) = view.catalog().check(node, id) {
+                    self.start(now, check);
+                }
+            }
+            Event::Service {
+                node, id, removed, ..
+            } if *removed && agentless::is_node(node) => self.after_removal(now, view, id),
+            Event::Reset | Event::Restored => self.restart_all(now, view),
+            _ => {}
+        }
+    }
+
+    /// Renews the leases of these instances of `service`. Returns the instances that have none.
+    pub fn renew(
+        &mut self,
+        now: Duration,
+        view: &View,
+        service: &ServiceName,
+        instances: &[ServiceId],
+    ) -> Vec<ServiceId> {
+        let mut missing = Vec::new();
+        for id in instances {
+            // The caller's permission was checked only for `service`.
+            let duration = lease_check(view, id)
+                .filter(|check| check.service_name == *service)
+                .and_then(|check| agentless::lease_duration(check));
+            match duration {
+                Some(duration) if !self.ending.contains(id) => {
+                    self.deadlines.set(id.clone(), now + duration);
+                }
+                _ => missing.push(id.clone()),
+            }
+        }
+        missing
+    }
+
+    /// Returns the command that removes the instances whose leases have ended, if there are any.
+    pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
+        let mut removals = Vec::new();
+        while removals.len() < REMOVALS_PER_ENTRY_MAX
+            && let Some((_, id)) = self.deadlines.pop_expired(now)
+        {
+            // The check may have been removed, or have got another type, since the lease began.
+            let Some(check) = lease_check(view, &id) else {
+                self.ending.remove(&id);
+                continue;
+            };
+            self.deadlines.set(id.clone(), now + RETRY_PAUSE);
+            let is_first_attempt = self.ending.insert(id.clone());
+            if is_first_attempt {
+                self.notices.push(Notice::LeaseEnded(check.clone()));
+            }
+            removals.push(CatalogCommand::Deregister(Deregister {
+                node: agentless::NODE.into(),
+                service_id: Some(id),
+                check_id: None,
+            }));
+        }
+        if removals.is_empty() {
+            return None;
+        }
+        Some(Command::Catalog(CatalogCommand::Batch(removals)))
+    }
+
+    /// Returns what the log should say about the leases that have ended.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    fn start(&mut self, now: Duration, check: &CheckRow) {
+        if let Some(duration) = agentless::lease_duration(check) {
+            self.ending.remove(&check.service_id);
+            self.deadlines.set(check.service_id.clone(), now + duration);
+        }
+    }
+
+    /// Forgets the lease of a removed instance. `view` may be ahead of the removal, so this starts a
+    /// new lease if the instance has registered again.
+    fn after_removal(&mut self, now: Duration, view: &View, id: &ServiceId) {
+        self.ending.remove(id);
+        self.deadlines.remove(id);
+        if let Some(check) = lease_check(view, id) {
+            self.start(now, check);
+        }
+    }
+}
+
+/// Returns the check of an agentless instance, if that check is a lease.
+fn lease_check<'a>(view: &'a View, instance: &ServiceId) -> Option<&'a Arc<CheckRow>> {
+    let check_id = agentless::check_id(instance);
+    let check = view.catalog().check(&agentless::NODE.into(), &check_id)?;
+    agentless::lease_duration(check).map(|_| check)
+}
