@@ -19,6 +19,7 @@ pub mod load_balancers;
 mod mesh;
 mod preflight;
 mod readiness;
+mod registries;
 mod reload;
 mod rlimit;
 mod run;

@@ -23,7 +23,7 @@ use tribune_base::Failure;
 use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
 use tribune_certificates::https;
 use tribune_config::RuntimeConfig;
-use tribune_config::runtime::{ListenAddress, UnixSockets};
+use tribune_config::runtime::{ListenAddress, RegistryPort, RegistryProtocol, UnixSockets};
 use tribune_http_api::ApiHandle;
 use tribune_http_server::{Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
@@ -45,6 +45,8 @@ type TlsSender = watch::Sender<Arc<ServerConfig>>;
 pub struct Listeners {
     /// The TLS settings of the HTTPS ports, or `None` if there are no such ports.
     https: Option<TlsSender>,
+    /// The same settings with HTTP/2, if Nacos' gRPC port uses them.
+    https_for_grpc: Option<TlsSender>,
     /// The TLS settings of `ports.grpc_tls`, or `None` if that port is closed.
     grpc_tls: Option<TlsSender>,
     /// The certificate that the agent obtains from the servers with `auto_encrypt`.
@@ -77,13 +79,14 @@ impl Listeners {
         let network = &config.network;
         let auto_certificate = handle.api().security.tls.automatic.clone();
         let mut https = None;
-        if !network.https.is_empty() {
+        if network.has_https() {
             let tls = https::server(&config.https, "https", &auto_certificate)?;
             https = Some(watch::Sender::new(tls));
             warn_if_https_lacks_certificate(config);
         }
         let mut listeners = Listeners {
             https,
+            https_for_grpc: None,
             grpc_tls: None,
             auto_certificate,
             limits: limits.clone(),
@@ -109,6 +112,31 @@ impl Listeners {
             tasks.spawn(serving);
         }
         Ok(listeners)
+    }
+
+    /// Opens a port for the clients of Eureka or Nacos. With TLS, it uses the HTTPS certificate.
+    ///
+    /// # Errors
+    /// If the port cannot be opened.
+    pub async fn bind_registry(
+        &mut self,
+        port: &RegistryPort,
+        config: &RuntimeConfig,
+    ) -> Result<Listener, Failure> {
+        let tls = match (&self.https, port.protocol) {
+            (Some(https), RegistryProtocol::NacosGrpc) if port.uses_tls => {
+                let new_sender = || watch::Sender::new(with_http2(https.borrow().clone()));
+                Some(self.https_for_grpc.get_or_insert_with(new_sender).clone())
+            }
+            (Some(https), _) if port.uses_tls => Some(https.clone()),
+            _ => None,
+        };
+        self.bind(&port.address, port.protocol.name(), tls, config)
+            .await
+    }
+
+    pub fn limits(&self) -> &ServerLimits {
+        &self.limits
     }
 
     /// Starts to test the DNS ports, which the DNS server has opened.
@@ -205,11 +233,7 @@ impl Listeners {
 
     /// Reads the gRPC certificate, and builds TLS settings that prefer HTTP/2.
     fn read_grpc_tls(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
-        let mut tls = https::server(&config.grpc.tls, "grpc", &self.auto_certificate)?;
-        Arc::make_mut(&mut tls)
-            .alpn_protocols
-            .insert(0, b"h2".to_vec());
-        Ok(tls)
+        https::server(&config.grpc.tls, "grpc", &self.auto_certificate).map(with_http2)
     }
 
     /// Opens one listener. `purpose` names it in messages, such as "HTTP".
@@ -304,9 +328,20 @@ impl Listeners {
             }
         }
         if let (Some(https), Some(prepared)) = (&self.https, prepared) {
+            if let Some(https_for_grpc) = &self.https_for_grpc {
+                https_for_grpc.send_replace(with_http2(prepared.clone()));
+            }
             https.send_replace(prepared);
         }
     }
+}
+
+/// Makes TLS settings prefer HTTP/2, which gRPC needs.
+fn with_http2(mut tls: Arc<ServerConfig>) -> Arc<ServerConfig> {
+    Arc::make_mut(&mut tls)
+        .alpn_protocols
+        .insert(0, b"h2".to_vec());
+    tls
 }
 
 /// Logs why the port `ports.grpc_tls` stays closed. `tls_error` is `None` if the TLS settings are

@@ -43,6 +43,7 @@ use tribune_membership::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSI
 use tribune_membership::wan_pool::WanPool;
 use tribune_membership::{LanPool, own_cluster};
 use tribune_metrics::Registry;
+use tribune_registry::probes;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_reporting::{Activity, Part};
 use tribune_server::mesh::{roots, upkeep};
@@ -66,7 +67,7 @@ use crate::threads::Threads;
 use crate::watch_handlers::Watches;
 use crate::{
     bootstrap_entries, configured_services, configured_syncs, coordinate, data_dir, gauges,
-    in_place, mesh, sampling, sd_notify, self_checks, watch_handlers,
+    in_place, mesh, registries, sampling, sd_notify, self_checks, watch_handlers,
 };
 
 /// How an agent has ended. Any error has already been printed.
@@ -497,6 +498,7 @@ impl Agent {
 
         // Open the HTTP ports, and start the tasks that depend on the agent's role and settings.
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
+        registries::open(&mut listeners, &handle, shutdown, tasks).await?;
         let expiry_warnings = expiry::warn(agent_tls.clone(), announce_expiry(pool.clone()));
         spawn_until(shutdown, tasks, expiry_warnings);
         gauges::register(&registry, config.clone(), cluster.clone(), pool, agent_tls);
@@ -507,6 +509,8 @@ impl Agent {
             spawn_acl_tasks(&handle, &local, shutdown, tasks);
         }
         if let Some(server) = participant.replica() {
+            let probes = probes::run(cluster.clone(), view_of(&server), prober.clone());
+            spawn_until(shutdown, tasks, probes);
             spawn_server_tasks(server, &handle, shutdown, tasks);
         }
         tasks.extend(participant.serve_consul_agents(&handle));

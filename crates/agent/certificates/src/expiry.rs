@@ -82,7 +82,7 @@ impl UsedCertificate {
 /// reported by the code that uses it.
 pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     let mut certificates = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
-    if !config.network.https.is_empty() {
+    if config.network.has_https() {
         // The HTTPS listener uses its CAs only to verify clients, so their expiry matters only with
         // `verify_incoming`.
         let https = of_block("https", &(&config.https).into());

@@ -166,7 +166,7 @@ impl AgentTls {
 /// If the agent would not start, or its peers would refuse it.
 pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
     let tls = AgentTls::default();
-    let has_https = !config.network.https.is_empty();
+    let has_https = config.network.has_https();
     let mut https_warning = None;
     if has_https {
         https_warning = unreadable_file_warning(&config.https);

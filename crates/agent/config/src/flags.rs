@@ -284,8 +284,8 @@ mod tests {
     }
 
     #[test]
-    fn there_are_seventy_flags() {
-        assert_eq!(flags().len(), 70);
+    fn no_flag_is_missing() {
+        assert_eq!(flags().len(), 72);
     }
 
     proptest! {

@@ -14,7 +14,9 @@ use tribune_file_sync::SyncSettings;
 use tribune_send_sync::SendSync;
 use tribune_state::Secret;
 
-pub use super::listen_addresses::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
+pub use super::listen_addresses::{
+    Host, ListenAddress, NetworkConfig, PortClaim, RegistryPort, RegistryProtocol, UnixSockets,
+};
 use super::settings::Settings;
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
 pub use super::validation::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};

@@ -33,6 +33,7 @@ mod mesh;
 mod migration;
 mod overload;
 mod reference;
+mod registries;
 mod rust_client;
 mod servers;
 mod storage;

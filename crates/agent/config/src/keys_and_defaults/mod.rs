@@ -12,6 +12,7 @@ mod aliases;
 mod internal;
 mod network;
 mod operation;
+mod registries;
 mod row;
 mod security;
 mod serving;
@@ -35,6 +36,7 @@ const GROUPS: &[&[Row]] = &[
     SecurityConfig::ROWS,
     DnsConfig::ROWS,
     HttpConfig::ROWS,
+    registries::REGISTRIES,
     ChecksConfig::ROWS,
     FlapConfig::ROWS,
     UiConfig::ROWS,
@@ -124,8 +126,8 @@ mod tests {
         flags.sort_unstable();
         assert_eq!(
             flags.len(),
-            64,
-            "69 with config-dir, config-file, config-format, dev and hcl"
+            66,
+            "71 with config-dir, config-file, config-format, dev and hcl"
         );
         flags.dedup();
         assert_eq!(flags.len(), 64);

@@ -10,6 +10,7 @@
 mod advertised;
 pub mod cloud;
 mod listen_address;
+mod registries;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -19,6 +20,7 @@ use std::path::PathBuf;
 use tribune_ordering::Order as _;
 
 pub use self::listen_address::{ListenAddress, PortClaim};
+pub use self::registries::{RegistryPort, RegistryProtocol};
 use super::address_templates::blocks::is_global;
 use super::address_templates::{self, Expanded};
 use super::environment::{Environment, InterfaceAddress, InterfaceFlags};
@@ -51,6 +53,8 @@ pub struct NetworkConfig {
     pub https: Vec<ListenAddress>,
     pub grpc: Vec<ListenAddress>,
     pub grpc_tls: Vec<ListenAddress>,
+    /// The ports for the clients of Eureka and Nacos.
+    pub registries: Vec<RegistryPort>,
     pub server: SocketAddr,
     pub serf_lan: Option<SocketAddr>,
     pub serf_wan: Option<SocketAddr>,
@@ -59,6 +63,13 @@ pub struct NetworkConfig {
     /// The ports that can be assigned to exposed checks. `0..=0` disables the assignment.
     pub expose_ports: RangeInclusive<u16>,
     pub unix_sockets: UnixSockets,
+}
+
+impl NetworkConfig {
+    /// True if any port uses the settings in `tls.https`.
+    pub fn has_https(&self) -> bool {
+        !self.https.is_empty() || self.registries.iter().any(|port| port.uses_tls)
+    }
 }
 
 /// Owner and permissions of unix sockets; None for the defaults of the process.
@@ -105,6 +116,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     }
     let grpc = reader.listeners("grpc", &client);
     let grpc_tls = reader.listeners("grpc_tls", &client);
+    let registries = registries::read(&mut reader, &client);
     let serf_lan_ip = reader.one("serf_lan").unwrap_or(bind);
     let serf_wan_ip = reader.one("serf_wan").unwrap_or(bind);
     let network = NetworkConfig {
@@ -119,6 +131,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         https,
         grpc,
         grpc_tls,
+        registries,
         server: SocketAddr::new(bind, reader.server_port()),
         serf_lan: reader
             .port("ports.serf_lan")
@@ -581,6 +594,9 @@ fn refuse_shared_addresses(network: &NetworkConfig, is_server: bool, findings: &
     ];
     for (name, addresses) in listeners {
         claims.extend(addresses.iter().map(|address| (name, address.clone())));
+    }
+    for port in &network.registries {
+        claims.push((port.protocol.name(), port.address.clone()));
     }
     if is_server {
         claims.push(("RPC", tcp(&network.server)));

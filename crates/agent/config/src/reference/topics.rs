@@ -163,6 +163,10 @@ pub const TOPICS: &[Topic] = &[
             log_rotate_max_files enable_syslog syslog_facility enable_debug telemetry",
     },
     Topic {
+        title: "Clients of Eureka and Nacos",
+        subjects: "eureka nacos",
+    },
+    Topic {
         title: "Migrating from Consul",
         subjects: "serve_consul_agents start_in_standby",
     },

@@ -53,6 +53,8 @@ const VALUES: &[(&str, &str)] = &[
         "addresses.grpc_tls",
         "addresses { grpc_tls = \"127.0.0.9\" }",
     ),
+    ("eureka.address", "eureka { address = \"127.0.0.9\" }"),
+    ("nacos.address", "nacos { address = \"127.0.0.9\" }"),
     ("ports.grpc", "ports { grpc = 8502 }"),
     ("addresses.http", "addresses { http = \"127.0.0.9\" }"),
     (
@@ -175,9 +177,17 @@ const REQUIRED: &[(&str, &str)] = &[
     ("backup.timeout", BACKUP),
     ("server_name", CHECK_TLS),
     ("audit.reads", AUDIT),
+    ("eureka.address", EUREKA),
+    ("eureka.port", EUREKA),
+    ("eureka.tls", EUREKA),
+    ("nacos.address", NACOS),
+    ("nacos.port", NACOS),
+    ("nacos.tls", NACOS),
     ("audit.sink", AUDIT),
 ];
 
+const EUREKA: &str = "eureka { enabled = true }";
+const NACOS: &str = "nacos { enabled = true }";
 const AUDIT: &str = "audit { enabled = true }";
 const BACKUP: &str = "backup { directory = \"b\" }";
 const CHECK_TLS: &str = "enable_agent_tls_for_checks = true";

@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::error::Findings;
-use crate::runtime::{ListenAddress, RuntimeConfig};
+use crate::runtime::{ListenAddress, RegistryPort, RuntimeConfig};
 use crate::settings::Settings;
 use crate::tls::rpc_key;
 
@@ -78,6 +78,19 @@ pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
              127.0.0.1, and use ports.https"
         ));
     }
+    if let Some(port) = public_registry_port(config) {
+        let (block, address) = (port.protocol.block(), &port.address);
+        findings.rule(format!(
+            "with hardened, {block} cannot listen on {address} without TLS: set {block}.tls = \
+             true, or set {block}.address to 127.0.0.1"
+        ));
+    }
+}
+
+/// Returns a port for Eureka's or Nacos' clients that other hosts can reach without TLS.
+fn public_registry_port(config: &RuntimeConfig) -> Option<&RegistryPort> {
+    let mut ports = config.network.registries.iter();
+    ports.find(|port| !port.uses_tls && is_public(&port.address))
 }
 
 /// True if other hosts may be able to reach the address.
@@ -118,6 +131,10 @@ pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static 
         (
             config.network.grpc.iter().any(is_public),
             "gRPC without TLS from other hosts",
+        ),
+        (
+            public_registry_port(config).is_some(),
+            "Eureka or Nacos without TLS from other hosts",
         ),
         (config.checks.enable_scripts, "script checks from the API"),
         (!security.is_hardened, "tokens in URLs"),

@@ -293,7 +293,7 @@ fn complete_size_limits(config: &mut RuntimeConfig, findings: &mut Findings) {
 
 /// Checks the TLS settings of the HTTPS port, if that port is in use.
 fn check_https(config: &RuntimeConfig, findings: &mut Findings) {
-    if !config.network.https.is_empty()
+    if config.network.has_https()
         && let Err(error) = tls::provider(&config.https, "https")
     {
         findings.rule(error.to_string());

@@ -248,7 +248,7 @@ async fn running_servers_are_read_with_their_default_token_or_named_as_unreadabl
 
 #[test]
 fn each_key_that_guards_an_agent_is_compared_or_has_a_reason() {
-    let reasons: [(&str, &[&str]); 6] = [
+    let reasons: [(&str, &[&str]); 7] = [
         ("each port shows what it inherits", &["tls.defaults."]),
         (
             "it belongs to one machine",
@@ -276,6 +276,7 @@ fn each_key_that_guards_an_agent_is_compared_or_has_a_reason() {
                 "auto_encrypt.tls",
             ],
         ),
+        ("Consul does not have it", &["eureka.", "nacos."]),
         (
             "the plan chooses it",
             &["disable_keyring_file", "disable_kv_key_validation"],

@@ -196,6 +196,7 @@ const NEVER: &[(&str, &str)] = &[
     ("cli/kv", "agent/agent"),
     ("cli/mesh", "agent/agent"),
     ("cli/migrate", "agent/agent"),
+    ("cli/registries", "agent/agent"),
 ];
 
 /// The external crates that each crate of the core may import.

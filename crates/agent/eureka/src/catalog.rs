@@ -1,0 +1,134 @@
+//! Converts between Eureka's instances and the instances in the catalog.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tribune_registry::instances::{
+    Liveness, Registration, decode_record, encode_record, instance_id,
+};
+use tribune_registry::listing::{self, Health, SECURE_KEY};
+use tribune_state::catalog::{CheckRow, Instance, ServiceRow, agentless};
+use tribune_state::ids::{ServiceId, ServiceName};
+
+use crate::instance::{DataCenterInfo, InstanceInfo, InstanceKey, Port, Status};
+
+/// The fields of an instance that the catalog has no place for.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    /// The instance without its metadata, which is in the service's row.
+    eureka: InstanceInfo,
+    /// True if Tribune has added `SECURE_KEY` to the metadata, for the clients of other protocols.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_added_secure_key: bool,
+}
+
+/// Returns the name of an application in the catalog. It is in lower case, as is usual in DNS and
+/// in policies.
+pub fn service_name(app: &str) -> ServiceName {
+    app.to_lowercase().into()
+}
+
+pub fn service_id(key: &InstanceKey) -> ServiceId {
+    instance_id("eureka", &[service_name(&key.app).as_str()], &key.id)
+}
+
+pub fn to_registration(mut info: InstanceInfo) -> Registration {
+    let mut metadata = std::mem::take(&mut info.metadata);
+    // Like Spring's clients, others use the secure port if there is one.
+    let is_secure = info.secure_port.is_enabled;
+    let port = if is_secure {
+        info.secure_port
+    } else {
+        info.port
+    };
+    let has_added_secure_key = is_secure && !metadata.contains_key(SECURE_KEY);
+    if has_added_secure_key {
+        metadata.insert(SECURE_KEY.to_owned(), true.to_string());
+    }
+    let problem = match info.status {
+        Status::Up => None,
+        status if status == info.overridden_status && status != Status::Unknown => {
+            Some(format!("The status was overridden with {}", status.name()))
+        }
+        status => Some(format!("The instance has the status {}", status.name())),
+    };
+    let lease = Duration::from_secs(info.lease_info.duration_in_secs.unsigned_abs());
+    Registration {
+        id: service_id(&info.key()),
+        service: service_name(&info.app),
+        address: info.ip_addr.clone(),
+        port: port.number,
+        tags: Vec::new(),
+        metadata,
+        weight: 1,
+        liveness: Liveness::Lease(lease),
+        check_name: "Eureka lease",
+        problem,
+        record: encode_record(&Record {
+            eureka: info,
+            has_added_secure_key,
+        }),
+    }
+}
+
+/// Returns what a client has registered, or `None` if the rows are not those of a Eureka client.
+pub fn registered(service: &ServiceRow, check: &CheckRow) -> Option<InstanceInfo> {
+    let record: Record = decode_record(check)?;
+    let mut info = record.eureka;
+    // Access control knows only the name in the row, so the record cannot claim another one.
+    if service_name(&info.app) != service.service {
+        return None;
+    }
+    info.metadata = listing::metadata(service);
+    if record.has_added_secure_key {
+        info.metadata.remove(SECURE_KEY);
+    }
+    Some(info)
+}
+
+/// Returns any instance of the catalog as Eureka's clients see it.
+pub fn listed(instance: &Instance) -> InstanceInfo {
+    let own = listing::own_check(instance).and_then(|check| registered(&instance.service, check));
+    let mut info = own.unwrap_or_else(|| invented(instance));
+    if info.status == Status::Up {
+        info.status = match Health::of(instance) {
+            Health::Healthy => Status::Up,
+            Health::Critical => Status::Down,
+            Health::Maintenance => Status::OutOfService,
+        };
+    }
+    info
+}
+
+/// Describes an instance that has registered through another protocol.
+fn invented(instance: &Instance) -> InstanceInfo {
+    let service = &instance.service;
+    let metadata = listing::metadata(service);
+    let is_secure = metadata.get(SECURE_KEY).is_some_and(|flag| flag == "true");
+    let number = listing::port(service);
+    let instance_id = if agentless::is_node(&service.node) {
+        service.id.to_string()
+    } else {
+        format!("{}:{}", instance.node.node, service.id)
+    };
+    let address = listing::address(instance);
+    InstanceInfo {
+        instance_id,
+        host_name: address.to_owned(),
+        app: service.service.as_str().to_uppercase(),
+        ip_addr: address.to_owned(),
+        port: Port {
+            number,
+            is_enabled: !is_secure,
+        },
+        secure_port: Port {
+            number,
+            is_enabled: is_secure,
+        },
+        data_center_info: Some(DataCenterInfo::own()),
+        metadata,
+        vip_address: Some(service.service.to_string()),
+        secure_vip_address: Some(service.service.to_string()),
+        ..InstanceInfo::default()
+    }
+}

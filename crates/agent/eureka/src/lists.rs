@@ -1,0 +1,263 @@
+//! Keeps one `List` for each token, and answers reads from it.
+//!
+//! No task follows the catalog. Instead, a request first fetches the changes since the last request
+//! with the same token. Requests that wait meanwhile share that fetch, and the encoded answer.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use tribune_cluster::ClusterError;
+use tribune_http_api::HttpError;
+use tribune_http_server::Reply;
+use tribune_http_server::reply::gzip;
+use tribune_registry::{Client, reads};
+use tribune_state::acl::Resource;
+use tribune_state::catalog::agentless;
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Position};
+use tribune_state::query::TypedQuery;
+use tribune_state::{Body, Caller, Query};
+
+use crate::document::{Document, Encoding};
+use crate::list::{List, Selection};
+
+/// The list of a token is dropped after this time without a request.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
+/// Above this estimate for all lists, those that have been idle for longest are dropped.
+const LISTS_BYTES_MAX: usize = 512 << 20;
+/// What even an empty list counts towards `LISTS_BYTES_MAX`. This limits the number of lists.
+const LIST_BYTES_MIN: usize = 128 << 10;
+/// The most batches of changes that one request fetches. The next request continues from there.
+const BATCHES_MAX: usize = 16;
+/// One delta in this many makes the client fetch everything. That repairs the list of a client that
+/// has missed changes, and cannot tell from the hash.
+const FULL_FETCH_ODDS: u32 = 20;
+/// After a list of this many instances is encoded, it is not updated for `PAUSE_FACTOR` times as
+/// long as that has taken. A large catalog that keeps changing then cannot occupy a processor.
+const LARGE_LIST_INSTANCES: usize = 1000;
+const PAUSE_FACTOR: u32 = 5;
+
+#[derive(Default)]
+pub struct Lists {
+    by_token: Mutex<HashMap<Caller, UsedSlot>>,
+}
+
+struct UsedSlot {
+    slot: Arc<Slot>,
+    used_at: Instant,
+}
+
+/// The place for the list of one token. It is empty until the first fetch has succeeded.
+#[derive(Default)]
+struct Slot {
+    followed: tokio::sync::Mutex<Option<FollowedList>>,
+    bytes: AtomicUsize,
+}
+
+/// A list, with its place in the change feed and its encoded answers.
+struct FollowedList {
+    list: List,
+    position: Position,
+    /// Requests that arrive before this time are answered without an update. It is normally the
+    /// start of the last update, and later after one that has failed or has cost much.
+    no_update_until: Instant,
+    bodies: HashMap<(SharedAnswer, Encoding), Bytes>,
+}
+
+/// The answers that many clients ask for, and that are therefore encoded only once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum SharedAnswer {
+    All,
+    Delta,
+    DeltaWithUnfitHash,
+}
+
+impl Lists {
+    pub async fn answer(
+        &self,
+        client: &Client,
+        selection: Selection,
+        encoding: Encoding,
+    ) -> Result<Reply, HttpError> {
+        let arrived_at = Instant::now();
+        let slot = self.slot(&client.caller, arrived_at);
+        let mut guard = slot.followed.lock().await;
+        let followed = match &mut *guard {
+            Some(followed) => {
+                followed.update(client, arrived_at).await?;
+                followed
+            }
+            empty => empty.insert(FollowedList::fetch(client).await?),
+        };
+        let body = followed.body(client, &selection, encoding).await;
+        slot.bytes.store(followed.bytes(), Ordering::Relaxed);
+        Ok(encoding.reply(body?))
+    }
+
+    fn slot(&self, caller: &Caller, now: Instant) -> Arc<Slot> {
+        let mut by_token = self.by_token.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = by_token.entry(caller.clone()).or_insert_with(|| UsedSlot {
+            slot: Arc::default(),
+            used_at: now,
+        });
+        used.used_at = now;
+        let slot = used.slot.clone();
+
+        // A slot that is empty and unused is left from a failed request, as with an unknown token.
+        by_token.retain(|_, used| {
+            let is_in_use = Arc::strong_count(&used.slot) > 1;
+            is_in_use || (used.bytes() > 0 && now < used.used_at + IDLE_TIME_MAX)
+        });
+        let total_bytes: usize = by_token.values().map(UsedSlot::bytes).sum();
+        if total_bytes > LISTS_BYTES_MAX
+            && let Some(oldest) = by_token.values().map(|used| used.used_at).min()
+        {
+            by_token.retain(|token, used| used.used_at > oldest || token == caller);
+        }
+        slot
+    }
+}
+
+impl UsedSlot {
+    fn bytes(&self) -> usize {
+        self.slot.bytes.load(Ordering::Relaxed)
+    }
+}
+
+impl FollowedList {
+    async fn fetch(client: &Client) -> Result<FollowedList, HttpError> {
+        let now = Instant::now();
+        let has_rows = |batch: &Batch| batch.rows().next().is_some();
+        let first = reads::current_or_nonempty(client, || changes_after(None), has_rows).await?;
+        require_discovery(client).await?;
+        Ok(FollowedList {
+            list: List::new(now, &first),
+            position: first.end,
+            no_update_until: now,
+            bodies: HashMap::new(),
+        })
+    }
+
+    /// Applies the newest changes. Without a leader, the list stays as it is.
+    ///
+    /// # Errors
+    /// If the token may not read the list any more.
+    async fn update(&mut self, client: &Client, arrived_at: Instant) -> Result<(), HttpError> {
+        if arrived_at < self.no_update_until || !reads::has_leader(&client.api) {
+            return Ok(());
+        }
+        let now = Instant::now();
+        for _ in 0..BATCHES_MAX {
+            let batch = match reads::from_leader(client, changes_after(Some(self.position))).await {
+                Ok(batch) => batch,
+                Err(ClusterError::Denied(denial)) => return Err(denial.into()),
+                Err(_) => {
+                    // The requests that have waited for this one must not wait as long again.
+                    self.no_update_until = Instant::now();
+                    return Ok(());
+                }
+            };
+            if batch.is_reader_ahead(batch.shared().answer().index) {
+                // The cluster has lost writes that the list has seen, so start again.
+                self.position = Position::UNKNOWN;
+                continue;
+            }
+            if batch.snapshot.is_some() {
+                // A change of the token's permissions is one reason for a snapshot.
+                require_discovery(client).await?;
+            }
+            self.position = batch.end;
+            if self.list.apply(now, &batch) {
+                self.bodies.clear();
+            }
+            if batch.changes.is_empty() {
+                break;
+            }
+        }
+        self.no_update_until = now;
+        Ok(())
+    }
+
+    async fn body(
+        &mut self,
+        client: &Client,
+        selection: &Selection,
+        encoding: Encoding,
+    ) -> Result<Bytes, HttpError> {
+        let shared = match selection {
+            Selection::All => Some(SharedAnswer::All),
+            Selection::Delta if self.must_force_full_fetch() => {
+                Some(SharedAnswer::DeltaWithUnfitHash)
+            }
+            Selection::Delta => Some(SharedAnswer::Delta),
+            _ => None,
+        };
+        if let Some(body) = shared.and_then(|shared| self.bodies.get(&(shared, encoding))) {
+            return Ok(body.clone());
+        }
+        let document = match shared {
+            Some(SharedAnswer::DeltaWithUnfitHash) => self.list.delta_with_unfit_hash(),
+            _ => self.list.select(selection).ok_or_else(not_found)?,
+        };
+
+        let work = async move { encode(&document, encoding) };
+        let (body, took) = client.api.long_work.run(work).await??;
+        if let Some(shared) = shared {
+            self.bodies.insert((shared, encoding), body.clone());
+            if self.list.instance_count() >= LARGE_LIST_INSTANCES {
+                self.no_update_until = Instant::now() + took * PAUSE_FACTOR;
+            }
+        }
+        Ok(body)
+    }
+
+    fn must_force_full_fetch(&self) -> bool {
+        let is_drawn = getrandom::u32().is_ok_and(|number| number % FULL_FETCH_ODDS == 0);
+        is_drawn || !self.list.has_whole_history(Instant::now())
+    }
+
+    fn bytes(&self) -> usize {
+        let bodies_bytes: usize = self.bodies.values().map(Bytes::len).sum();
+        LIST_BYTES_MIN + self.list.bytes() + bodies_bytes
+    }
+}
+
+/// Returns the body for a document, and how long its encoding has taken.
+fn encode(document: &Document, encoding: Encoding) -> std::io::Result<(Bytes, Duration)> {
+    let began = Instant::now();
+    let plain = document.encode(encoding.format);
+    let body = if encoding.is_gzip {
+        gzip(&plain)?
+    } else {
+        Bytes::from(plain.into_boxed_slice())
+    };
+    Ok((body, began.elapsed()))
+}
+
+/// Refuses a token that would otherwise get an empty list without knowing why.
+async fn require_discovery(client: &Client) -> Result<(), HttpError> {
+    reads::require(client, Resource::Node.read(agentless::NODE)).await
+}
+
+fn changes_after(position: Option<Position>) -> TypedQuery<Batch, Query> {
+    let query = FeedQuery {
+        topics: vec![FeedTopic::Services],
+        after: position,
+        is_for_view: false,
+    };
+    TypedQuery {
+        query: Query::Feed(Box::new(query)),
+        rows: |body| match body {
+            Body::Feed(batch) => Some(batch),
+            _ => None,
+        },
+    }
+}
+
+fn not_found() -> HttpError {
+    let message = "no such application or instance is registered";
+    HttpError::new(StatusCode::NOT_FOUND, message)
+}

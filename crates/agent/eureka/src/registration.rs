@@ -1,0 +1,223 @@
+//! Eureka's rules for registrations, heartbeats and status overrides.
+
+use std::collections::BTreeMap;
+
+use hyper::StatusCode;
+use tribune_base::clock::wall_ms;
+use tribune_http_api::HttpError;
+use tribune_registry::Client;
+use tribune_registry::instances::{self, Change, StoredInstance};
+
+use crate::catalog;
+use crate::instance::{InstanceInfo, InstanceKey, LeaseInfo, Status};
+
+/// A change of an instance that an operator asks for.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Edit {
+    /// Sets a status that outlasts new registrations.
+    Override(StatusEdit),
+    /// Removes such a status.
+    RemoveOverride(StatusEdit),
+    /// Adds or replaces these keys of the metadata.
+    Metadata(BTreeMap<String, String>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct StatusEdit {
+    /// The status that the instance has afterwards.
+    pub status: Status,
+    /// The client's `lastDirtyTimestamp`, or 0 if it has sent none.
+    pub dirty_ms: u64,
+}
+
+pub async fn register(client: &Client, sent: &InstanceInfo) -> Result<(), HttpError> {
+    let decide = |stored: Option<&StoredInstance>| {
+        let old = stored.and_then(info_of);
+        Ok(write(after_registration(old, sent.clone(), wall_ms())))
+    };
+    instances::update(client, &catalog::service_id(&sent.key()), &decide).await?;
+    Ok(())
+}
+
+/// Renews a lease. The error 404 makes the client register again.
+pub async fn renew(client: &Client, key: &InstanceKey, dirty_ms: u64) -> Result<(), HttpError> {
+    let id = catalog::service_id(key);
+    let service = catalog::service_name(&key.app);
+    let missing = instances::renew(client, &service, vec![id.clone()]).await?;
+    if !missing.is_empty() {
+        return Err(not_found());
+    }
+    let stored = instances::find(client, &id).await?;
+    let info = stored.as_ref().and_then(info_of).ok_or_else(not_found)?;
+    if info.status == Status::Unknown || dirty_ms > info.last_dirty_timestamp {
+        let message = "the instance is out of date: register it again";
+        return Err(HttpError::new(StatusCode::NOT_FOUND, message));
+    }
+    Ok(())
+}
+
+pub async fn cancel(client: &Client, key: &InstanceKey) -> Result<(), HttpError> {
+    let decide = |stored: Option<&StoredInstance>| match stored {
+        Some(_) => Ok(Change::Remove),
+        None => Err(not_found()),
+    };
+    instances::update(client, &catalog::service_id(key), &decide).await?;
+    Ok(())
+}
+
+pub async fn edit(client: &Client, key: &InstanceKey, edit: &Edit) -> Result<(), HttpError> {
+    let decide = |stored: Option<&StoredInstance>| {
+        let old = stored.and_then(info_of).ok_or_else(not_found)?;
+        Ok(write(after_edit(old, edit, wall_ms())))
+    };
+    instances::update(client, &catalog::service_id(key), &decide).await?;
+    Ok(())
+}
+
+fn not_found() -> HttpError {
+    HttpError::new(StatusCode::NOT_FOUND, "no such instance is registered")
+}
+
+fn info_of(stored: &StoredInstance) -> Option<InstanceInfo> {
+    catalog::registered(&stored.service, &stored.check)
+}
+
+fn write(info: InstanceInfo) -> Change {
+    Change::Write(Box::new(catalog::to_registration(info)))
+}
+
+/// Returns the instance after its client has registered `sent`.
+fn after_registration(
+    old: Option<InstanceInfo>,
+    mut sent: InstanceInfo,
+    now_ms: u64,
+) -> InstanceInfo {
+    if sent.last_dirty_timestamp == 0 {
+        sent.last_dirty_timestamp = now_ms;
+    }
+    let mut new = match &old {
+        // The registration was delayed, and a newer one has overtaken it.
+        Some(old) if old.last_dirty_timestamp > sent.last_dirty_timestamp => old.clone(),
+        _ => sent,
+    };
+    if let Some(old) = &old
+        && old.overridden_status != Status::Unknown
+    {
+        new.overridden_status = old.overridden_status;
+    }
+    new.status = status_after_registration(&new, old.as_ref().map(|old| old.status));
+
+    let defaults = LeaseInfo::default();
+    let positive_or = |seconds: i64, default| if seconds > 0 { seconds } else { default };
+    let sent_lease = new.lease_info;
+    new.lease_info = LeaseInfo {
+        renewal_interval_in_secs: positive_or(
+            sent_lease.renewal_interval_in_secs,
+            defaults.renewal_interval_in_secs,
+        ),
+        duration_in_secs: positive_or(sent_lease.duration_in_secs, defaults.duration_in_secs),
+        registration_timestamp: now_ms,
+        service_up_timestamp: old.map_or(0, |old| old.lease_info.service_up_timestamp),
+        ..defaults
+    };
+    stamped(new, now_ms)
+}
+
+/// Decides between the status that a client reports, an override, and the status so far.
+fn status_after_registration(new: &InstanceInfo, old_status: Option<Status>) -> Status {
+    let is_running = |status| matches!(status, Status::Up | Status::OutOfService);
+    if !is_running(new.status) {
+        return new.status;
+    }
+    if new.overridden_status != Status::Unknown {
+        return new.overridden_status;
+    }
+    // Only an override takes a running instance out of service, or back in.
+    match old_status {
+        Some(old_status) if is_running(old_status) => old_status,
+        _ => new.status,
+    }
+}
+
+fn after_edit(mut info: InstanceInfo, edit: &Edit, now_ms: u64) -> InstanceInfo {
+    match edit {
+        Edit::Override(edit) if edit.status != info.status => {
+            info.overridden_status = edit.status;
+            set_status(&mut info, edit);
+        }
+        Edit::RemoveOverride(edit) if info.overridden_status != Status::Unknown => {
+            info.overridden_status = Status::Unknown;
+            set_status(&mut info, edit);
+        }
+        // Eureka ignores an override with the current status, and the removal of an absent one.
+        Edit::Override(_) | Edit::RemoveOverride(_) => {}
+        Edit::Metadata(entries) => info.metadata.extend(entries.clone()),
+    }
+    stamped(info, now_ms)
+}
+
+fn set_status(info: &mut InstanceInfo, edit: &StatusEdit) {
+    info.status = edit.status;
+    info.last_dirty_timestamp = info.last_dirty_timestamp.max(edit.dirty_ms);
+}
+
+/// Sets the times of a change.
+fn stamped(mut info: InstanceInfo, now_ms: u64) -> InstanceInfo {
+    info.last_updated_timestamp = now_ms;
+    info.lease_info.last_renewal_timestamp = now_ms;
+    if info.status == Status::Up && info.lease_info.service_up_timestamp == 0 {
+        info.lease_info.service_up_timestamp = now_ms;
+    }
+    info
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn register(old: Option<InstanceInfo>, status: Status, dirty_ms: u64) -> InstanceInfo {
+        let sent = InstanceInfo {
+            status,
+            last_dirty_timestamp: dirty_ms,
+            ..InstanceInfo::default()
+        };
+        after_registration(old, sent, 1000)
+    }
+
+    fn status_edit(status: Status) -> StatusEdit {
+        StatusEdit {
+            status,
+            dirty_ms: 0,
+        }
+    }
+
+    #[test]
+    fn an_override_outlasts_registrations_but_does_not_hide_a_failure() {
+        let out_of_service = Edit::Override(status_edit(Status::OutOfService));
+        let info = after_edit(register(None, Status::Up, 1), &out_of_service, 1000);
+        let info = register(Some(info), Status::Down, 2);
+        assert_eq!(info.status, Status::Down);
+        let info = register(Some(info), Status::Up, 3);
+        assert_eq!(info.status, Status::OutOfService);
+
+        let removal = Edit::RemoveOverride(status_edit(Status::Unknown));
+        let info = after_edit(info, &removal, 1000);
+        assert_eq!(info.status, Status::Unknown);
+        assert_eq!(register(Some(info), Status::Up, 4).status, Status::Up);
+    }
+
+    #[test]
+    fn a_delayed_registration_does_not_replace_a_newer_one() {
+        let newer = register(None, Status::Up, 9);
+        let info = register(Some(newer), Status::Starting, 8);
+        assert_eq!((info.status, info.last_dirty_timestamp), (Status::Up, 9));
+    }
+
+    #[test]
+    fn a_lease_without_a_duration_gets_the_default() {
+        let mut sent = InstanceInfo::default();
+        sent.lease_info.duration_in_secs = 0;
+        let info = after_registration(None, sent, 1000);
+        assert_eq!(info.lease_info.duration_in_secs, 90);
+    }
+}

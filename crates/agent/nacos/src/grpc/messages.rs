@@ -1,0 +1,282 @@
+//! The JSON of the requests, responses and pushes. The fields have Nacos' names.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use tribune_http_api::HttpError;
+use tribune_registry::lenient;
+
+use super::payload;
+use crate::instance::SentInstance;
+use crate::listeners::SpelledKey;
+use crate::names::{NameError, Scope, ServiceKey};
+use crate::naming::ServiceInfo;
+
+const SUCCESS: u16 = 200;
+const FAILURE: u16 = 500;
+/// The error code that makes a client delete its copy of a configuration.
+const CONFIG_NOT_FOUND: u16 = 300;
+/// The only error code after which the clients in all languages use their own copy.
+const CONFIG_UNAVAILABLE: u16 = 400;
+
+/// The field that every message has. A response repeats the id of its request.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Identified {
+    #[serde(deserialize_with = "lenient::text")]
+    pub request_id: String,
+}
+
+/// The first message on the stream.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Setup {
+    #[serde(deserialize_with = "lenient::text_map")]
+    pub labels: BTreeMap<String, String>,
+    /// A client that sends its abilities waits for the server's.
+    pub ability_table: Option<serde::de::IgnoredAny>,
+}
+
+/// Any request about services. Each kind uses some of the fields.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NamingRequest {
+    #[serde(deserialize_with = "lenient::text")]
+    namespace: String,
+    #[serde(deserialize_with = "lenient::text")]
+    group_name: String,
+    #[serde(deserialize_with = "lenient::text")]
+    service_name: String,
+    /// Says whether instances are registered or deregistered.
+    #[serde(rename = "type", deserialize_with = "lenient::text")]
+    pub action: String,
+    #[serde(deserialize_with = "lenient::nullable")]
+    pub instance: SentInstance,
+    #[serde(deserialize_with = "lenient::nullable")]
+    pub instances: Vec<SentInstance>,
+    #[serde(deserialize_with = "lenient::parsed")]
+    pub subscribe: bool,
+    /// A query calls this field `cluster`.
+    #[serde(alias = "cluster", deserialize_with = "lenient::text")]
+    pub clusters: String,
+    #[serde(deserialize_with = "lenient::parsed")]
+    pub healthy_only: bool,
+    #[serde(deserialize_with = "lenient::parsed")]
+    pub page_no: usize,
+    #[serde(deserialize_with = "lenient::parsed")]
+    pub page_size: usize,
+}
+
+impl NamingRequest {
+    pub fn service(&self) -> Result<ServiceKey, NameError> {
+        ServiceKey::new(&self.namespace, &self.group_name, &self.service_name)
+    }
+
+    pub fn scope(&self) -> Scope {
+        Scope::new(&self.namespace, &self.group_name)
+    }
+}
+
+/// Any request about one configuration, or one entry of a `ListenRequest`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ConfigRequest {
+    #[serde(deserialize_with = "lenient::text")]
+    tenant: String,
+    #[serde(deserialize_with = "lenient::text")]
+    group: String,
+    #[serde(deserialize_with = "lenient::text")]
+    data_id: String,
+    #[serde(deserialize_with = "lenient::text")]
+    pub tag: String,
+    #[serde(deserialize_with = "lenient::text")]
+    pub content: String,
+    #[serde(deserialize_with = "lenient::text")]
+    pub cas_md5: String,
+    /// The hash of the version that a listener has.
+    #[serde(deserialize_with = "lenient::text")]
+    pub md5: String,
+    #[serde(deserialize_with = "lenient::text_map")]
+    addition_map: BTreeMap<String, String>,
+}
+
+impl ConfigRequest {
+    pub fn spelled_key(&self) -> SpelledKey {
+        SpelledKey {
+            tenant: self.tenant.clone(),
+            group: self.group.clone(),
+            data_id: self.data_id.clone(),
+        }
+    }
+
+    /// Returns a further field of a publication, or an empty string if it is absent.
+    pub fn addition(&self, name: &str) -> &str {
+        self.addition_map.get(name).map_or("", String::as_str)
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenRequest {
+    /// False if the client stops listening to these configurations.
+    #[serde(deserialize_with = "lenient::optional")]
+    pub listen: Option<bool>,
+    #[serde(deserialize_with = "lenient::nullable")]
+    pub config_listen_contexts: Vec<ConfigRequest>,
+}
+
+/// The fields of a response apart from its result.
+#[derive(Debug, Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum Answer<'a> {
+    Nothing {},
+    ServerCheck {
+        connection_id: &'a str,
+        support_ability_negotiation: bool,
+    },
+    Instance {
+        #[serde(rename = "type")]
+        action: &'a str,
+    },
+    Service {
+        service_info: ServiceInfo<'a>,
+    },
+    Services {
+        count: usize,
+        service_names: Vec<String>,
+    },
+    Config {
+        content: &'a str,
+        md5: &'a str,
+        content_type: &'a str,
+        encrypted_data_key: &'a str,
+        last_modified: u64,
+        beta: bool,
+    },
+    Changes {
+        changed_configs: Vec<SpelledKey>,
+    },
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Response<'a> {
+    result_code: u16,
+    error_code: u16,
+    success: bool,
+    message: &'a str,
+    request_id: &'a str,
+    #[serde(flatten)]
+    answer: Answer<'a>,
+}
+
+/// Encodes the response to one request.
+pub struct Responder {
+    pub type_name: &'static str,
+    pub request_id: String,
+}
+
+impl Responder {
+    pub fn success(&self, answer: Answer<'_>) -> Bytes {
+        let response = Response {
+            result_code: SUCCESS,
+            error_code: 0,
+            success: true,
+            message: "",
+            request_id: &self.request_id,
+            answer,
+        };
+        payload::encode(self.type_name, &response)
+    }
+
+    pub fn config_not_found(&self) -> Bytes {
+        self.failure(self.type_name, CONFIG_NOT_FOUND, "no such configuration")
+    }
+
+    pub fn config_unavailable(&self, error: &HttpError) -> Bytes {
+        self.failure(self.type_name, CONFIG_UNAVAILABLE, error.text())
+    }
+
+    /// A failure of the agent gets the type `ErrorResponse`, after which the client tries again and
+    /// then changes servers. Any other error would be the same everywhere.
+    pub fn error(&self, error: &HttpError) -> Bytes {
+        if error.is_fault || error.status() == StatusCode::TOO_MANY_REQUESTS {
+            self.failure("ErrorResponse", FAILURE, error.text())
+        } else {
+            self.failure(self.type_name, error.status().as_u16(), error.text())
+        }
+    }
+
+    fn failure(&self, type_name: &str, error_code: u16, message: &str) -> Bytes {
+        let response = Response {
+            result_code: FAILURE,
+            error_code,
+            success: false,
+            message,
+            request_id: &self.request_id,
+            answer: Answer::Nothing {},
+        };
+        payload::encode(type_name, &response)
+    }
+}
+
+/// A message that the server sends on the stream.
+#[derive(Debug, Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum Push<'a> {
+    Abilities {
+        ability_table: Abilities,
+    },
+    Service {
+        namespace: &'a str,
+        group_name: &'a str,
+        service_name: &'a str,
+        service_info: ServiceInfo<'a>,
+    },
+    Config(&'a SpelledKey),
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Abilities {
+    support_persistent_instance_by_grpc: bool,
+    fuzzy_watch: bool,
+    lock: bool,
+    mcp: bool,
+}
+
+pub const ABILITIES: Abilities = Abilities {
+    support_persistent_instance_by_grpc: true,
+    fuzzy_watch: false,
+    lock: false,
+    mcp: false,
+};
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PushRequest<'a> {
+    request_id: String,
+    module: &'static str,
+    headers: BTreeMap<String, String>,
+    #[serde(flatten)]
+    push: &'a Push<'a>,
+}
+
+impl Push<'_> {
+    pub fn encode(&self, id: u64) -> Bytes {
+        let (type_name, module) = match self {
+            Push::Abilities { .. } => ("SetupAckRequest", "internal"),
+            Push::Service { .. } => ("NotifySubscriberRequest", "naming"),
+            Push::Config(_) => ("ConfigChangeNotifyRequest", "config"),
+        };
+        let request = PushRequest {
+            request_id: id.to_string(),
+            module,
+            headers: BTreeMap::new(),
+            push: self,
+        };
+        payload::encode(type_name, &request)
+    }
+}

@@ -1,0 +1,194 @@
+//! The state of one connection: its instances, and what its client waits for.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+use tribune_base::task::{Task, boxed, spawn};
+use tribune_http_api::HttpError;
+
+use super::held::HeldInstances;
+use super::messages::Push;
+use super::pushes::Pushes;
+use crate::listeners::{Listener, SpelledKey};
+use crate::names::ServiceKey;
+use crate::naming::{HostFilter, ServiceList};
+use crate::watches::Watch;
+
+/// The most services and configurations that one connection may follow.
+const INTERESTS_MAX: usize = 10_000;
+/// A subscriber gets the list once more after this time, even without a change. Some clients ignore
+/// the response to a subscription, and in others it could overwrite a push that has overtaken it.
+const FIRST_PUSH_DELAY: Duration = Duration::from_millis(500);
+/// A client that has not fetched a changed configuration after this time is told again. Some
+/// clients overlook a push that arrives while they are fetching the version before.
+const REMINDER_PAUSE: Duration = Duration::from_secs(3);
+
+/// The sessions of all open connections, by their ids.
+#[derive(Default)]
+pub struct Sessions(Mutex<HashMap<String, Weak<Session>>>);
+
+impl Sessions {
+    pub(super) fn open(&self, address: SocketAddr) -> Arc<Session> {
+        // The id must differ from those of other agents, and from those before a restart.
+        let id = format!("{address}-{:016x}", getrandom::u64().unwrap_or_default());
+        let session = Arc::new(Session {
+            held: HeldInstances::new(&id),
+            id: id.clone(),
+            address,
+            application: OnceLock::new(),
+            pushes: Arc::default(),
+            interests: Mutex::default(),
+        });
+        lock(&self.0).insert(id, Arc::downgrade(&session));
+        session
+    }
+
+    pub(super) fn close(&self, session: &Session) {
+        lock(&self.0).remove(&session.id);
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Session>> {
+        lock(&self.0).values().filter_map(Weak::upgrade).collect()
+    }
+}
+
+pub struct Session {
+    pub id: String,
+    pub address: SocketAddr,
+    /// The name that the client has given itself.
+    pub application: OnceLock<String>,
+    pub pushes: Arc<Pushes>,
+    pub held: HeldInstances,
+    interests: Mutex<BTreeMap<Interest, Pusher>>,
+}
+
+/// The task that pushes the changes of one thing that the client follows.
+struct Pusher {
+    _task: AbortOnDropHandle<()>,
+    /// For a configuration, tells the task which version the client has fetched.
+    fetched: Option<watch::Sender<String>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    Service(Box<(ServiceKey, HostFilter)>),
+    Config(Box<SpelledKey>),
+}
+
+impl Session {
+    pub fn subscribe(
+        &self,
+        service: ServiceKey,
+        filter: HostFilter,
+        watch: Watch<ServiceList>,
+    ) -> Result<(), HttpError> {
+        let interest = Interest::Service(Box::new((service.clone(), filter.clone())));
+        let task = push_lists(self.pushes.clone(), service, filter, watch);
+        let fetched = None;
+        self.follow(interest, boxed(task), fetched)
+    }
+
+    pub fn listen(&self, listener: Listener) -> Result<(), HttpError> {
+        let interest = Interest::Config(Box::new(listener.spelled.clone()));
+        let (fetched, receiver) = watch::channel(String::new());
+        let task = push_changes(self.pushes.clone(), listener, receiver);
+        self.follow(interest, boxed(task), Some(fetched))
+    }
+
+    /// Notes that the client has fetched a configuration. The hash of an absent one is empty.
+    pub fn note_fetched(&self, spelled: SpelledKey, md5: &str) {
+        let interests = lock(&self.interests);
+        if let Some(pusher) = interests.get(&Interest::Config(Box::new(spelled)))
+            && let Some(fetched) = &pusher.fetched
+        {
+            fetched.send_replace(md5.to_owned());
+        }
+    }
+
+    pub fn forget(&self, interest: &Interest) {
+        lock(&self.interests).remove(interest);
+    }
+
+    /// Starts the task for an interest, in place of an earlier one.
+    fn follow(
+        &self,
+        interest: Interest,
+        task: Task,
+        fetched: Option<watch::Sender<String>>,
+    ) -> Result<(), HttpError> {
+        let mut interests = lock(&self.interests);
+        if interests.len() >= INTERESTS_MAX && !interests.contains_key(&interest) {
+            return Err(HttpError::bad(format!(
+                "a connection may follow at most {INTERESTS_MAX} services and configurations"
+            )));
+        }
+        let pusher = Pusher {
+            _task: AbortOnDropHandle::new(spawn(task)),
+            fetched,
+        };
+        interests.insert(interest, pusher);
+        Ok(())
+    }
+}
+
+async fn push_lists(
+    pushes: Arc<Pushes>,
+    service: ServiceKey,
+    filter: HostFilter,
+    mut watch: Watch<ServiceList>,
+) {
+    let first_push_at = Instant::now() + FIRST_PUSH_DELAY;
+    let mut is_first_push_due = true;
+    loop {
+        tokio::select! {
+            changed = watch.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = sleep_until(first_push_at), if is_first_push_due => is_first_push_due = false,
+        }
+        let Some(list) = watch.borrow_and_update().clone() else {
+            continue;
+        };
+        let acknowledged = pushes.send(&Push::Service {
+            namespace: &service.scope.namespace,
+            group_name: &service.scope.group,
+            service_name: &service.name,
+            service_info: list.info(&service, &filter),
+        });
+        drop(list);
+        acknowledged.await;
+    }
+}
+
+/// Tells the client of each change, until it has fetched the new version. `fetched` receives the
+/// hash of each version that it fetches.
+async fn push_changes(
+    pushes: Arc<Pushes>,
+    mut listener: Listener,
+    mut fetched: watch::Receiver<String>,
+) {
+    loop {
+        let is_outdated = listener.is_outdated;
+        tokio::select! {
+            () = listener.next_change() => {}
+            () = sleep(REMINDER_PAUSE), if is_outdated => {}
+            Ok(()) = fetched.changed() => {
+                listener.note_fetched(&fetched.borrow_and_update());
+                continue;
+            }
+        }
+        let acknowledged = pushes.send(&Push::Config(&listener.spelled));
+        acknowledged.await;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,275 @@
+//! An instance as Nacos' clients send and receive it, and its form in the catalog.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tribune_http_api::HttpError;
+use tribune_registry::instances::{
+    Liveness, Registration, decode_record, encode_record, instance_id,
+};
+use tribune_registry::lenient;
+use tribune_registry::listing::{self, Health};
+use tribune_state::catalog::{CheckRow, Instance, ServiceRow};
+use tribune_state::ids::ServiceId;
+
+use crate::names::ServiceKey;
+
+const DEFAULT_CLUSTER: &str = "DEFAULT";
+/// Nacos' highest weight.
+const WEIGHT_MAX: f64 = 10_000.0;
+/// How long an instance outlasts the agent that has its connection. Python's client
+/// takes up to 30 seconds to register again after it has reconnected.
+const CONNECTION_LEASE: Duration = Duration::from_secs(60);
+/// The keys of the metadata with which a client of version 1 sets its own times, in milliseconds.
+const BEAT_INTERVAL_KEY: &str = "preserved.heart.beat.interval";
+const BEAT_TIMEOUT_KEY: &str = "preserved.heart.beat.timeout";
+const BEAT_INTERVAL_MS: u64 = 5000;
+const BEAT_TIMEOUT_MS: u64 = 15_000;
+
+/// An instance as a client registers it.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SentInstance {
+    #[serde(deserialize_with = "lenient::text")]
+    pub ip: String,
+    #[serde(deserialize_with = "lenient::parsed")]
+    pub port: u16,
+    #[serde(deserialize_with = "lenient::optional")]
+    pub weight: Option<f64>,
+    #[serde(deserialize_with = "lenient::optional")]
+    pub healthy: Option<bool>,
+    #[serde(deserialize_with = "lenient::optional")]
+    pub enabled: Option<bool>,
+    /// A heartbeat calls this field `cluster`.
+    #[serde(alias = "cluster", deserialize_with = "lenient::text")]
+    pub cluster_name: String,
+    #[serde(deserialize_with = "lenient::text_map")]
+    pub metadata: BTreeMap<String, String>,
+}
+
+impl SentInstance {
+    pub fn cluster(&self) -> &str {
+        match self.cluster_name.as_str() {
+            "" => DEFAULT_CLUSTER,
+            name => name,
+        }
+    }
+
+    /// Returns the id of this instance of `service` in the catalog.
+    pub fn id(&self, service: &ServiceKey) -> ServiceId {
+        let name = service.catalog_name();
+        let address = format!("{}:{}", self.ip, self.port);
+        instance_id("nacos", &[name.as_str(), self.cluster()], &address)
+    }
+
+    /// # Errors
+    /// If the instance has no address, or an impossible weight.
+    pub fn validate(&self) -> Result<(), HttpError> {
+        if self.ip.is_empty() {
+            return Err(HttpError::bad("the instance has no ip"));
+        }
+        if self
+            .weight
+            .is_some_and(|weight| !(0.0..=WEIGHT_MAX).contains(&weight))
+        {
+            let message = format!("the weight must be between 0 and {WEIGHT_MAX}");
+            return Err(HttpError::bad(message));
+        }
+        Ok(())
+    }
+}
+
+/// What keeps an instance registered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Lifetime {
+    /// The gRPC connection with this id is open.
+    Connection(String),
+    /// The client sends heartbeats over HTTP.
+    Heartbeats,
+    /// The instance stays until it is deregistered.
+    Persistent,
+}
+
+/// The fields of an instance that the catalog has no place for.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    #[serde(rename = "nacos")]
+    pub lifetime: Lifetime,
+    pub cluster: String,
+    pub weight: f64,
+    pub is_healthy: bool,
+    pub is_enabled: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub update: Option<Update>,
+    /// The time of the write. It makes each write a change, which restarts the lease.
+    pub written_ms: u64,
+}
+
+/// What an operator has changed. It outlasts new registrations by the instance's own client.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Update {
+    pub weight: Option<f64>,
+    pub is_enabled: Option<bool>,
+    pub metadata: BTreeMap<String, String>,
+}
+
+impl Record {
+    pub fn of(check: &CheckRow) -> Option<Record> {
+        decode_record(check)
+    }
+
+    pub fn new(sent: &SentInstance, lifetime: Lifetime, now_ms: u64) -> Record {
+        Record {
+            lifetime,
+            cluster: sent.cluster().to_owned(),
+            weight: sent.weight.unwrap_or(1.0),
+            is_healthy: sent.healthy.unwrap_or(true),
+            is_enabled: sent.enabled.unwrap_or(true),
+            update: None,
+            written_ms: now_ms,
+        }
+    }
+
+    /// Returns the registration for this record. `sent` supplies the address and the metadata. What
+    /// an operator has set replaces the client's own values.
+    pub fn into_registration(mut self, service: &ServiceKey, sent: &SentInstance) -> Registration {
+        let mut metadata = sent.metadata.clone();
+        if let Some(update) = &self.update {
+            self.weight = update.weight.unwrap_or(self.weight);
+            self.is_enabled = update.is_enabled.unwrap_or(self.is_enabled);
+            metadata.extend(update.metadata.clone());
+        }
+        let is_drained = !self.is_enabled || self.weight == 0.0;
+        let (check_name, liveness) = match self.lifetime {
+            Lifetime::Connection(_) => ("Nacos connection", Liveness::Lease(CONNECTION_LEASE)),
+            Lifetime::Heartbeats => {
+                let time = Duration::from_millis(beat_timeout_ms(&metadata));
+                ("Nacos heartbeats", Liveness::Lease(time))
+            }
+            // A successful probe would put the instance back into service.
+            Lifetime::Persistent if is_drained => ("Nacos instance", Liveness::Unchecked),
+            Lifetime::Persistent => ("Nacos instance", Liveness::Probe),
+        };
+        let tags = match self.cluster.as_str() {
+            DEFAULT_CLUSTER => Vec::new(),
+            cluster => vec![cluster.to_owned()],
+        };
+        Registration {
+            id: sent.id(service),
+            service: service.catalog_name(),
+            address: sent.ip.clone(),
+            port: sent.port,
+            tags,
+            metadata,
+            weight: whole_weight(self.weight),
+            liveness,
+            check_name,
+            problem: self.problem().map(str::to_owned),
+            record: encode_record(&self),
+        }
+    }
+
+    /// Says why DNS and balancers must not use the instance.
+    fn problem(&self) -> Option<&'static str> {
+        if !self.is_enabled {
+            Some("The instance is disabled")
+        } else if self.weight == 0.0 {
+            Some("The instance has the weight 0")
+        } else if !self.is_healthy {
+            Some("The instance has registered as unhealthy")
+        } else {
+            None
+        }
+    }
+}
+
+/// An instance as clients receive it. Some of them need every field.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Host {
+    pub instance_id: String,
+    pub ip: String,
+    pub port: u16,
+    pub weight: f64,
+    pub healthy: bool,
+    pub enabled: bool,
+    pub ephemeral: bool,
+    pub cluster_name: String,
+    pub service_name: String,
+    pub metadata: BTreeMap<String, String>,
+    pub instance_heart_beat_interval: u64,
+    pub instance_heart_beat_time_out: u64,
+    pub ip_delete_timeout: u64,
+}
+
+impl Host {
+    /// Describes an instance of the catalog, or returns `None` if it is not one of `service`.
+    pub fn of(service: &ServiceKey, instance: &Instance) -> Option<Host> {
+        let row = &instance.service;
+        let record = listing::own_check(instance).and_then(Record::of);
+        // The catalog ignores case, and Nacos does not.
+        let has_other_case = record.is_some() && row.service != service.catalog_name();
+        if has_other_case || !listing::is_application(instance) {
+            return None;
+        }
+        let ip = listing::address(instance).to_owned();
+        let port = listing::port(row);
+        let cluster = record.as_ref().map_or(DEFAULT_CLUSTER, |own| &own.cluster);
+        let service_name = service.grouped_name();
+        let metadata = listing::metadata(row);
+        let health = Health::of(instance);
+        // The catalog has no weight 0, so such an instance is critical there.
+        let is_only_weightless = record
+            .as_ref()
+            .is_some_and(|own| own.weight == 0.0 && own.is_healthy);
+        let beat_timeout_ms = beat_timeout_ms(&metadata);
+        Some(Host {
+            instance_id: format!("{ip}#{port}#{cluster}#{service_name}"),
+            ip,
+            port,
+            weight: record
+                .as_ref()
+                .map_or(catalog_weight(row), |own| own.weight),
+            healthy: health == Health::Healthy || is_only_weightless,
+            enabled: health != Health::Maintenance
+                && record.as_ref().is_none_or(|own| own.is_enabled),
+            ephemeral: record
+                .as_ref()
+                .is_none_or(|own| own.lifetime != Lifetime::Persistent),
+            cluster_name: cluster.to_owned(),
+            service_name,
+            instance_heart_beat_interval: beat_interval_ms(&metadata),
+            instance_heart_beat_time_out: beat_timeout_ms,
+            ip_delete_timeout: beat_timeout_ms,
+            metadata,
+        })
+    }
+}
+
+pub fn beat_interval_ms(metadata: &BTreeMap<String, String>) -> u64 {
+    positive_number(metadata, BEAT_INTERVAL_KEY).unwrap_or(BEAT_INTERVAL_MS)
+}
+
+fn beat_timeout_ms(metadata: &BTreeMap<String, String>) -> u64 {
+    positive_number(metadata, BEAT_TIMEOUT_KEY).unwrap_or(BEAT_TIMEOUT_MS)
+}
+
+fn positive_number(metadata: &BTreeMap<String, String>, key: &str) -> Option<u64> {
+    let number = metadata.get(key)?.parse().ok()?;
+    (number > 0).then_some(number)
+}
+
+fn catalog_weight(row: &ServiceRow) -> f64 {
+    u16::try_from(row.weights.passing).map_or(WEIGHT_MAX, f64::from)
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a valid weight is between 0 and WEIGHT_MAX"
+)]
+fn whole_weight(weight: f64) -> u16 {
+    weight.round() as u16
+}

@@ -1,0 +1,73 @@
+//! Serves the protocols of Nacos' clients: gRPC for versions 2 and 3, and HTTP for version 1. See
+//! ADR 50.
+//!
+//! `grpc` and `http` decode requests, and carry them out with `naming` and `configs`. Clients that
+//! wait for changes share one blocking query for each token and subject, through `watches`.
+//!
+//! Source: the "Open API" of Nacos 2 and 3, and the requests of its official clients.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod applications;
+mod configs;
+mod grpc;
+mod http;
+mod instance;
+mod listeners;
+pub mod names;
+mod naming;
+mod unsupported;
+mod watches;
+
+use std::sync::Arc;
+
+use tribune_base::task::{Task, boxed};
+use tribune_http_api::ApiHandle;
+use tribune_registry::Gate;
+
+use crate::applications::Applications;
+use crate::configs::Config;
+use crate::grpc::Sessions;
+use crate::names::{ConfigKey, ServiceKey};
+use crate::naming::ServiceList;
+use crate::unsupported::UnsupportedCalls;
+use crate::watches::Watches;
+
+pub use crate::configs::flags_for;
+pub use crate::grpc::GrpcPorts;
+
+/// What all Nacos ports of an agent share.
+pub struct Nacos {
+    handle: Arc<ApiHandle>,
+    gate: Gate,
+    services: Watches<ServiceKey, ServiceList>,
+    configs: Watches<ConfigKey, Option<Config>>,
+    sessions: Sessions,
+    applications: Applications,
+    unsupported: UnsupportedCalls,
+}
+
+impl Nacos {
+    pub fn new(handle: Arc<ApiHandle>) -> Nacos {
+        Nacos {
+            gate: Gate::new("Nacos", &handle.api().monitoring.outcomes),
+            handle,
+            services: Watches::default(),
+            configs: Watches::default(),
+            sessions: Sessions::default(),
+            applications: Applications::default(),
+            unsupported: UnsupportedCalls::default(),
+        }
+    }
+
+    /// Returns the task that does the periodic work for all clients. It never ends.
+    pub fn upkeep(self: Arc<Self>) -> Task {
+        boxed(async move {
+            tokio::join!(
+                grpc::keep_renewing(&self),
+                grpc::send_clients_away(&self),
+                applications::keep_reporting(&self),
+            );
+        })
+    }
+}

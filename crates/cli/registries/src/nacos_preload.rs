@@ -1,0 +1,270 @@
+//! `nacos preload`: copies the instances of a running Nacos server to Tribune, through the HTTP API
+//! of Nacos 1 on both sides.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::outside::query;
+use tribune_nacos::names::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
+
+use crate::preload::{
+    self, CA_FLAG, Copier, Defaults, ONCE_FLAG, REQUESTS_AT_ONCE_MAX, Servers, TOKEN_FLAG,
+};
+use crate::server::{Call, ServerError};
+
+pub const COMMAND: Command = Command {
+    name: "nacos preload",
+    synopsis: "Copies the instances of a Nacos server to Tribune",
+    arguments: "[options]",
+    help: "
+Registers the instances of a running Nacos server with Tribune, and keeps the
+copies up to date until you stop it. Applications that have moved to Tribune
+then still find those that have not. Persistent instances stay afterwards.
+
+    $ {program} nacos preload -from=http://nacos.example:8848
+    $ {program} nacos preload -from=http://admin@nacos.example:8848 \\
+        -namespace-id=dev -namespace-id=prod
+",
+    flags: &[
+        Flag::text(
+            "from",
+            "URL of the Nacos server, with a user if it needs a login. The password can be in \
+             NACOS_PASSWORD.",
+        ),
+        Flag::text(
+            "to",
+            "URL of Tribune's port for Nacos. The default is http://127.0.0.1:8848.",
+        ),
+        Flag::list(
+            "namespace-id",
+            "ID of a namespace to copy. The default is public.",
+        ),
+        Flag::list("group", "Group to copy. The default is DEFAULT_GROUP."),
+        TOKEN_FLAG,
+        CA_FLAG,
+        ONCE_FLAG,
+    ],
+    run: Run::Flags(run),
+    ..Command::LOCAL
+};
+
+const DEFAULTS: Defaults = Defaults {
+    path: "/nacos",
+    tribune_address: "127.0.0.1:8848",
+    password_variable: "NACOS_PASSWORD",
+};
+const FORM: &str = "application/x-www-form-urlencoded";
+const PAGE_SIZE: usize = 500;
+const PAGES_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Login {
+    access_token: String,
+}
+
+#[derive(Deserialize)]
+struct ServiceNames {
+    doms: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct ServiceInfo {
+    hosts: Vec<Host>,
+}
+
+/// An instance. Serialized, it is also the description in a heartbeat.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Host {
+    ip: String,
+    port: u16,
+    weight: f64,
+    healthy: bool,
+    ephemeral: bool,
+    cluster_name: String,
+    #[serde(default)]
+    metadata: BTreeMap<String, String>,
+}
+
+struct Instance {
+    /// The parameters that name the instance's service.
+    service: String,
+    host: Host,
+}
+
+struct NacosCopier {
+    servers: Servers,
+    namespaces: Vec<String>,
+    groups: Vec<String>,
+    /// The registration of each instance as it was last copied, by the instance's id.
+    copied: RefCell<HashMap<String, String>>,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let list_or = |flag: &str, default: &str| match flags.list(flag) {
+        [] => vec![default.to_owned()],
+        names => names.to_vec(),
+    };
+    let copier = NacosCopier {
+        servers: Servers::of(console, flags, &DEFAULTS)?,
+        namespaces: list_or("namespace-id", DEFAULT_NAMESPACE),
+        groups: list_or("group", DEFAULT_GROUP),
+        copied: RefCell::default(),
+    };
+    preload::run(console, flags, copier)
+}
+
+impl Copier for NacosCopier {
+    type Instance = Instance;
+
+    async fn list(&mut self) -> Result<Vec<Instance>, ServerError> {
+        let token = self.log_in().await?;
+        let mut services = Vec::new();
+        for namespace in &self.namespaces {
+            for group in &self.groups {
+                for name in self.service_names(&token, namespace, group).await? {
+                    services.push(query(&[
+                        ("namespaceId", namespace),
+                        ("serviceName", &format!("{group}@@{name}")),
+                    ]));
+                }
+            }
+        }
+        let instances: Vec<Instance> = stream::iter(services)
+            .map(|service| self.instances(&token, service))
+            .buffered(REQUESTS_AT_ONCE_MAX)
+            .try_concat()
+            .await?;
+        let ids: HashSet<String> = instances.iter().map(Instance::id).collect();
+        self.copied.get_mut().retain(|id, _| ids.contains(id));
+        Ok(instances)
+    }
+
+    async fn copy(&self, instance: &Instance) -> Result<(), ServerError> {
+        let Instance { service, host } = instance;
+        let id = instance.id();
+        let form = instance.registration_form();
+        let earlier_form = self.copied.borrow().get(&id).cloned();
+        let has_changed = earlier_form
+            .as_ref()
+            .is_some_and(|earlier| *earlier != form);
+        if has_changed || (earlier_form.is_none() && !host.ephemeral) {
+            self.write(Method::POST, "v1/ns/instance", form.clone())
+                .await?;
+        } else if host.ephemeral {
+            // A heartbeat registers an unknown instance, and leaves alone one that the application
+            // has registered itself.
+            let beat = serde_json::to_string(host).unwrap_or_default();
+            let beat_form = format!("{service}&{}", query(&[("beat", &beat)]));
+            self.write(Method::PUT, "v1/ns/instance/beat", beat_form)
+                .await?;
+        }
+        self.copied.borrow_mut().insert(id, form);
+        Ok(())
+    }
+}
+
+impl Instance {
+    fn id(&self) -> String {
+        let Instance { service, host } = self;
+        format!("{service} {} {} {}", host.cluster_name, host.ip, host.port)
+    }
+
+    fn registration_form(&self) -> String {
+        let Instance { service, host } = self;
+        let metadata = serde_json::to_string(&host.metadata).unwrap_or_default();
+        let fields = query(&[
+            ("ip", &host.ip),
+            ("port", &host.port.to_string()),
+            ("weight", &host.weight.to_string()),
+            ("clusterName", &host.cluster_name),
+            ("ephemeral", &host.ephemeral.to_string()),
+            ("metadata", &metadata),
+        ]);
+        format!("{service}&{fields}")
+    }
+}
+
+impl NacosCopier {
+    /// Returns an access token for the old server, which is empty if it needs no login.
+    async fn log_in(&self) -> Result<String, ServerError> {
+        let old = &self.servers.old;
+        if old.password.is_empty() {
+            return Ok(String::new());
+        }
+        let call = Call {
+            method: Method::POST,
+            path: "v1/auth/login".to_owned(),
+            content_type: FORM,
+            body: query(&[("username", &old.user), ("password", &old.password)]),
+            ..Call::default()
+        };
+        let login: Login = old.json(call).await?;
+        Ok(login.access_token)
+    }
+
+    async fn service_names(
+        &self,
+        token: &str,
+        namespace: &str,
+        group: &str,
+    ) -> Result<Vec<String>, ServerError> {
+        let mut names = Vec::new();
+        for page in 1..=PAGES_MAX {
+            let params = query(&[
+                ("namespaceId", namespace),
+                ("groupName", group),
+                ("pageNo", &page.to_string()),
+                ("pageSize", &PAGE_SIZE.to_string()),
+            ]);
+            let call = read(token, format!("v1/ns/service/list?{params}"));
+            let ServiceNames { doms } = self.servers.old.json(call).await?;
+            let is_last_page = doms.len() < PAGE_SIZE;
+            names.extend(doms);
+            if is_last_page {
+                break;
+            }
+        }
+        Ok(names)
+    }
+
+    /// Lists the instances of a service, apart from ephemeral ones that have stopped working.
+    async fn instances(&self, token: &str, service: String) -> Result<Vec<Instance>, ServerError> {
+        let call = read(token, format!("v1/ns/instance/list?{service}"));
+        let ServiceInfo { mut hosts } = self.servers.old.json(call).await?;
+        hosts.retain(|host| host.healthy || !host.ephemeral);
+        let of_service = |host| Instance {
+            service: service.clone(),
+            host,
+        };
+        Ok(hosts.into_iter().map(of_service).collect())
+    }
+
+    async fn write(&self, method: Method, path: &str, form: String) -> Result<(), ServerError> {
+        let tribune = &self.servers.tribune;
+        let call = Call {
+            method,
+            content_type: FORM,
+            body: form,
+            ..read(&tribune.password, path.to_owned())
+        };
+        tribune.send(call).await.map(drop)
+    }
+}
+
+fn read(token: &str, path: String) -> Call {
+    let authorization = match token {
+        "" => String::new(),
+        token => format!("Bearer {token}"),
+    };
+    Call {
+        path,
+        authorization,
+        ..Call::default()
+    }
+}

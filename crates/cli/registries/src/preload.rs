@@ -1,0 +1,183 @@
+//! What `eureka preload` and `nacos preload` share: their flags, and their rounds of copying.
+//!
+//! A copy is registered like any other instance, and the command renews its lease. So a copy leaves
+//! by itself, and an application that registers with Tribune simply takes its place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep_until, timeout};
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::signals::Signals;
+use tribune_cli_base::{Console, Failure, Flag, Parsed, failed};
+use tribune_client::outside::read_text;
+use tribune_client::tls::Credentials;
+
+use crate::server::{Server, ServerError};
+
+/// The time from the start of one round to the next. Nacos' leases last 15 seconds.
+const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+/// A round waits only this long for the old server, so that the leases do not end meanwhile.
+const LIST_TIME_MAX: Duration = Duration::from_secs(8);
+pub const REQUESTS_AT_ONCE_MAX: usize = 16;
+
+pub const TOKEN_FLAG: Flag = Flag::text(
+    "token-file",
+    "File with a token that may write all services. The default is the token in CONSUL_HTTP_TOKEN.",
+);
+pub const CA_FLAG: Flag = Flag::text(
+    "ca-file",
+    "File with the CA certificates of both servers, if they use HTTPS.",
+);
+pub const ONCE_FLAG: Flag = Flag::bool(
+    "once",
+    "Copy the instances once, and exit. The copies leave when their leases end.",
+);
+
+/// The details of one protocol.
+pub struct Defaults {
+    /// The path of the protocol's routes, if an address has none.
+    pub path: &'static str,
+    pub tribune_address: &'static str,
+    /// The environment variable that may hold the password of the old server.
+    pub password_variable: &'static str,
+}
+
+pub struct Servers {
+    pub old: Server,
+    /// Its password is the secret of a token.
+    pub tribune: Server,
+}
+
+/// Copies the instances of one protocol.
+pub trait Copier {
+    type Instance;
+
+    /// Lists the instances of the old server.
+    async fn list(&mut self) -> Result<Vec<Self::Instance>, ServerError>;
+
+    /// Registers or renews an instance in Tribune.
+    async fn copy(&self, instance: &Self::Instance) -> Result<(), ServerError>;
+}
+
+impl Servers {
+    pub fn of(console: &Console, flags: &Parsed, defaults: &Defaults) -> Result<Servers, Failure> {
+        flags.no_words()?;
+        let Some(from) = flags.given("from") else {
+            return Err(Failure::with_usage("Name the old server with -from"));
+        };
+        let trusted = Arc::new(match flags.given("ca-file") {
+            Some(path) => Credentials::trusting(&read_file(path)?)
+                .ok_or_else(|| Failure::text(format!("{path} contains no certificate")))?,
+            None => Credentials::default(),
+        });
+        let mut old = Server::new(from, defaults.path, trusted.clone()).map_err(failed("-from"))?;
+        if let Some(password) = console.non_empty_variable(defaults.password_variable) {
+            old.password = password;
+        }
+        let to = flags.text_or("to", defaults.tribune_address);
+        let mut tribune = Server::new(to, defaults.path, trusted).map_err(failed("-to"))?;
+        if let Some(path) = flags.given("token-file") {
+            read_file(path)?.trim().clone_into(&mut tribune.password);
+        } else if tribune.password.is_empty() {
+            let token = console.non_empty_variable("CONSUL_HTTP_TOKEN");
+            tribune.password = token.unwrap_or_default();
+        }
+        Ok(Servers { old, tribune })
+    }
+}
+
+/// Copies instances until the operator stops the command, or only once with `-once`.
+pub fn run(console: &mut Console, flags: &Parsed, mut copier: impl Copier) -> Result<(), Failure> {
+    runtime()?.block_on(async {
+        let mut signals = Signals::listen()?;
+        let copying = copy_in_rounds(console, &mut copier, flags.bool("once"));
+        tokio::select! {
+            result = copying => result,
+            _ = signals.next() => Ok(()),
+        }
+    })
+}
+
+/// Fails only if the first round copies nothing, which points to a mistake in the flags.
+async fn copy_in_rounds(
+    console: &mut Console,
+    copier: &mut impl Copier,
+    is_once: bool,
+) -> Result<(), Failure> {
+    let mut next_round = Instant::now() + ROUND_INTERVAL;
+    let listed = copier.list().await;
+    let mut instances = listed.map_err(failed("Cannot list the instances"))?;
+    let first = Round::copy(copier, &instances).await;
+    if let Some(error) = &first.first_error
+        && (first.copied == 0 || is_once)
+    {
+        return Err(Failure::text(format!("{} {error}", first.summary())));
+    }
+    let mut last_report = first.report();
+    console.line(&last_report);
+    if is_once {
+        return Ok(());
+    }
+    console.notice("Keeping the copies up to date. Press Ctrl-C when all applications have moved.");
+
+    loop {
+        sleep_until(next_round).await;
+        next_round = Instant::now() + ROUND_INTERVAL;
+        // If the old server fails or hangs, the instances that it has listed last are renewed.
+        let problem = match timeout(LIST_TIME_MAX, copier.list()).await {
+            Ok(Ok(listed)) => {
+                instances = listed;
+                None
+            }
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_) => Some("the old server does not answer in time".to_owned()),
+        };
+        let mut report = Round::copy(copier, &instances).await.report();
+        if let Some(problem) = problem {
+            report = format!("{report} They may be outdated: {problem}");
+        }
+        if report != last_report {
+            console.line(&report);
+            last_report = report;
+        }
+    }
+}
+
+/// The result of copying all instances once.
+struct Round {
+    copied: usize,
+    total: usize,
+    first_error: Option<ServerError>,
+}
+
+impl Round {
+    async fn copy<C: Copier>(copier: &C, instances: &[C::Instance]) -> Round {
+        let results: Vec<_> = stream::iter(instances)
+            .map(|instance| copier.copy(instance))
+            .buffered(REQUESTS_AT_ONCE_MAX)
+            .collect()
+            .await;
+        Round {
+            copied: results.iter().filter(|result| result.is_ok()).count(),
+            total: results.len(),
+            first_error: results.into_iter().find_map(Result::err),
+        }
+    }
+
+    fn summary(&self) -> String {
+        format!("Copied {} of {} instances.", self.copied, self.total)
+    }
+
+    fn report(&self) -> String {
+        match &self.first_error {
+            Some(error) => format!("{} {error}", self.summary()),
+            None => self.summary(),
+        }
+    }
+}
+
+fn read_file(path: &str) -> Result<String, Failure> {
+    read_text(path.as_ref()).map_err(|error| Failure::text(error.to_string()))
+}

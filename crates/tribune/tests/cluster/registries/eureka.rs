@@ -1,0 +1,114 @@
+//! Eureka's protocol.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tribune_testkit::http::{Answer, request};
+use tribune_testkit::wait_until_equal;
+
+use super::{APP_TOKEN, MANAGEMENT_TOKEN, Registry, texts};
+use crate::program;
+
+impl Registry {
+    fn eureka(&self, token: &str, method: &str, route: &str, body: Option<&str>) -> Answer {
+        let credentials = STANDARD.encode(format!("app:{token}"));
+        let headers = [
+            ("Authorization".to_owned(), format!("Basic {credentials}")),
+            ("Accept".to_owned(), "application/json".to_owned()),
+        ];
+        let path = format!("/eureka/{route}");
+        request(self.port(8761), method, &path, &headers, body).expect("an answer")
+    }
+
+    fn register(&self, app: &str, lease_s: u32) -> Answer {
+        let instance = json!({ "instance": {
+            "instanceId": "one", "app": app, "hostName": "h", "ipAddr": "10.0.0.1",
+            "port": { "$": 80, "@enabled": "true" }, "dataCenterInfo": { "name": "MyOwn" },
+            "leaseInfo": { "durationInSecs": lease_s },
+            "metadata": { "management.port": "9090", "long": "x".repeat(600) },
+        }});
+        let route = format!("apps/{app}");
+        self.eureka(APP_TOKEN, "POST", &route, Some(&instance.to_string()))
+    }
+
+    fn applications(&self) -> Value {
+        let body = self.eureka(APP_TOKEN, "GET", "apps/", None).good();
+        let list: Value = serde_json::from_str(&body.expect("the list")).expect("JSON");
+        list["applications"].clone()
+    }
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn clients_of_eureka_and_of_consul_see_each_other() {
+    let registry = Registry::start();
+    assert_eq!(registry.register("orders", 90).status, 204);
+    for name in ["billing", "prod--billing"] {
+        let service = json!({ "Name": name, "Address": "10.0.0.2", "Port": 81 });
+        registry.put("agent/service/register", &service);
+    }
+    assert_eq!(registry.passing("orders"), ["10.0.0.1"]);
+    let list = registry.applications();
+    assert_eq!(texts(&list["application"], "/name"), ["BILLING", "ORDERS"]);
+    assert_eq!(list["apps__hashcode"], "UP_2_");
+    let metadata = json!({ "management.port": "9090", "long": "x".repeat(600) });
+    assert_eq!(list["application"][1]["instance"][0]["metadata"], metadata);
+
+    let route = "apps/ORDERS/one/status?value=OUT_OF_SERVICE";
+    assert_eq!(registry.eureka(APP_TOKEN, "PUT", route, None).status, 200);
+    registry.register("orders", 90);
+    assert_eq!(registry.passing("orders"), [""; 0]);
+    let hash = &registry.applications()["apps__hashcode"];
+    assert_eq!(hash, "OUT_OF_SERVICE_1_UP_1_");
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_refused_request_gets_an_error_and_an_audit_line_instead_of_an_empty_list() {
+    let registry = Registry::start();
+    assert_eq!(registry.register("billing", 90).status, 403);
+    for token in ["", "unknown"] {
+        assert_eq!(registry.eureka(token, "GET", "apps", None).status, 403);
+    }
+    wait_until_equal("the denials are in the audit log", &3, || {
+        let log = registry.audit_log();
+        let is_denial = |line: &&str| line.contains("Eureka.") && line.contains("denied");
+        Ok(log.lines().filter(is_denial).count())
+    })
+    .unwrap();
+    assert!(!registry.audit_log().contains(APP_TOKEN));
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn an_instance_without_heartbeats_leaves_and_is_told_to_register_again() {
+    let mut registry = Registry::start();
+    registry.register("orders", 1);
+    let log = "has stopped renewing its lease";
+    registry.agent.process.wait_for_log(log).unwrap();
+    let heartbeat = registry.eureka(APP_TOKEN, "PUT", "apps/ORDERS/one", None);
+    assert_eq!(heartbeat.status, 404);
+    wait_until_equal("the instance has left", &json!([]), || {
+        Ok(registry.applications()["application"].clone())
+    })
+    .unwrap();
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_snapshot_for_consul_leaves_the_instances_out_and_says_so() {
+    let registry = Registry::start();
+    registry.register("orders", 90);
+    let file = registry.directory.path().join("consul.snap");
+    let output = program(&["snapshot", "save", "-format=consul"])
+        .arg(format!("-http-addr={}", registry.agent.http))
+        .arg(format!("-token={MANAGEMENT_TOKEN}"))
+        .arg(&file)
+        .stderr(std::process::Stdio::piped())
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    let loss = r#"clients are left out: service "eureka:orders:one""#;
+    assert!(errors.contains(loss), "{errors}");
+}

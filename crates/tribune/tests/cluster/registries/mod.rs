@@ -1,0 +1,99 @@
+//! The protocols of Eureka and Nacos, on a server with access control. The suites `eureka` and
+//! `nacos` run the official clients.
+
+mod eureka;
+mod nacos;
+mod nacos_grpc;
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tribune_testkit::{Agent, free_port};
+
+use crate::{server, temp_dir};
+
+const MANAGEMENT_TOKEN: &str = "5d0b7c1e-3f52-4c8a-9a41-7b6f2e8d9c03";
+/// It may register `orders` in the default namespace, and use that namespace's configurations.
+const APP_TOKEN: &str = "a4e1f6b2-8c37-4d59-b0e2-1c9d7f3a6e48";
+const APP_RULES: &str = r#"
+    service "orders" { policy = "write" }
+    service_prefix "" { policy = "read" }
+    service_prefix "prod--" { policy = "deny" }
+    node_prefix "" { policy = "read" }
+    key_prefix "nacos/public/" { policy = "write" }
+"#;
+
+struct Registry {
+    agent: Agent,
+    /// Each test has its own address, so that all can use the usual ports.
+    ip: Ipv4Addr,
+    directory: TempDir,
+}
+
+impl Registry {
+    fn start() -> Registry {
+        let [high, low] = free_port().to_be_bytes();
+        let ip = Ipv4Addr::new(127, 92, high, low);
+        let directory = temp_dir();
+        let audit_file = directory.path().join("audit.log");
+        let config = format!(
+            r#"
+            eureka {{ enabled = true, address = "{ip}" }}
+            nacos {{ enabled = true, address = "{ip}" }}
+            audit {{ enabled = true, sink "file" {{ path = {audit_file:?} }} }}
+            acl {{
+              enabled = true
+              default_policy = "deny"
+              tokens {{ initial_management = "{MANAGEMENT_TOKEN}", agent = "{MANAGEMENT_TOKEN}" }}
+            }}"#
+        );
+        let command = server(&directory.path().join("data")).config(&config);
+        let registry = Registry {
+            agent: command.start().expect("the agent starts"),
+            ip,
+            directory,
+        };
+        registry.put("acl/policy", &json!({ "Name": "app", "Rules": APP_RULES }));
+        let token = json!({ "SecretID": APP_TOKEN, "Policies": [{ "Name": "app" }] });
+        registry.put("acl/token", &token);
+        registry
+    }
+
+    fn port(&self, port: u16) -> SocketAddr {
+        (self.ip, port).into()
+    }
+
+    /// Reads from the HTTP API. `route` may have a query.
+    fn get(&self, route: &str) -> Value {
+        let body = self.agent.get(&with_token(route)).expect("an answer");
+        serde_json::from_str(&body).expect("JSON")
+    }
+
+    fn put(&self, route: &str, body: &Value) {
+        let written = self.agent.put(&with_token(route), &body.to_string());
+        written.expect("a write");
+    }
+
+    /// Returns the addresses that Consul's clients get for a service.
+    fn passing(&self, service: &str) -> Vec<String> {
+        let rows = self.get(&format!("health/service/{service}?passing"));
+        texts(&rows, "/Service/Address")
+    }
+
+    fn audit_log(&self) -> String {
+        std::fs::read_to_string(self.directory.path().join("audit.log")).expect("the audit log")
+    }
+}
+
+fn with_token(route: &str) -> String {
+    let separator = if route.contains('?') { '&' } else { '?' };
+    format!("/v1/{route}{separator}token={MANAGEMENT_TOKEN}")
+}
+
+/// Returns the string at `pointer` in each item of a list.
+fn texts(list: &Value, pointer: &str) -> Vec<String> {
+    let items = list.as_array().expect("a list").iter();
+    let text = |item: &Value| Some(item.pointer(pointer)?.as_str()?.to_owned());
+    items.map(|item| text(item).expect("a string")).collect()
+}

@@ -1,0 +1,117 @@
+//! The HTTP API of Nacos 1.
+
+use std::net::TcpListener;
+
+use serde_json::{Value, json};
+use tribune_testkit::http::{Answer, request};
+use tribune_testkit::wait_until_equal;
+
+use super::{APP_TOKEN, MANAGEMENT_TOKEN, Registry, texts};
+
+impl Registry {
+    pub(super) fn nacos(&self, token: &str, method: &str, route: &str) -> Answer {
+        let path = format!("/nacos/v1/{route}&accessToken={token}");
+        request(self.port(8848), method, &path, &[], None).expect("an answer")
+    }
+
+    fn hosts(&self, token: &str, params: &str) -> Value {
+        let answer = self.nacos(token, "GET", &format!("ns/instance/list?{params}"));
+        let info: Value = serde_json::from_str(&answer.good().expect("a list")).expect("JSON");
+        info["hosts"].clone()
+    }
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn namespaces_do_not_mix_and_a_policy_separates_them() {
+    let registry = Registry::start();
+    for (namespace, ip) in [("", "10.0.0.1"), ("prod", "10.0.0.2")] {
+        let route =
+            format!("ns/instance?serviceName=orders&namespaceId={namespace}&ip={ip}&port=1");
+        let answer = registry.nacos(MANAGEMENT_TOKEN, "POST", &route);
+        assert_eq!(answer.text(), "ok");
+    }
+    assert_eq!(registry.passing("orders"), ["10.0.0.1"]);
+    assert_eq!(registry.passing("prod--orders"), ["10.0.0.2"]);
+    let hosts = registry.hosts(APP_TOKEN, "serviceName=DEFAULT_GROUP@@orders");
+    assert_eq!(texts(&hosts, "/ip"), ["10.0.0.1"]);
+    let route = "ns/instance/list?serviceName=orders&namespaceId=prod";
+    assert_eq!(registry.nacos(APP_TOKEN, "GET", route).status, 403);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_disabled_instance_stays_disabled_when_its_client_registers_again() {
+    let registry = Registry::start();
+    let instance = "ns/instance?serviceName=orders&ip=10.0.0.1&port=1";
+    let send = |method, params: &str| {
+        let answer = registry.nacos(APP_TOKEN, method, &format!("{instance}{params}"));
+        assert_eq!(answer.text(), "ok");
+    };
+    send("POST", "&weight=0.25");
+    send("PUT", "&enabled=false");
+    send("POST", "&weight=0.25&enable=true");
+    assert_eq!(registry.passing("orders"), [""; 0]);
+    assert_eq!(registry.hosts(APP_TOKEN, "serviceName=orders"), json!([]));
+    send("PUT", "&enabled=true");
+    let hosts = registry.hosts(APP_TOKEN, "serviceName=orders");
+    assert_eq!(hosts[0]["weight"], 0.25);
+
+    send("PUT", "&weight=0");
+    assert_eq!(registry.passing("orders"), [""; 0]);
+    let hosts = registry.hosts(APP_TOKEN, "serviceName=orders");
+    assert_eq!(hosts[0]["healthy"], true);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn servers_and_proxies_are_not_applications() {
+    let registry = Registry::start();
+    let service = json!({ "Name": "db", "Port": 1, "Connect": { "SidecarService": {} } });
+    registry.put("agent/service/register", &service);
+    let names = registry.nacos(APP_TOKEN, "GET", "ns/service/list?pageNo=1&pageSize=9");
+    assert_eq!(names.text(), r#"{"count":1,"doms":["db"]}"#);
+    let route = "ns/instance?serviceName=consul&ip=10.0.0.1&port=1";
+    assert_eq!(registry.nacos(MANAGEMENT_TOKEN, "POST", route).status, 400);
+}
+
+#[test]
+#[ignore = "waits for a round of probes"]
+fn the_leader_checks_a_persistent_instance() {
+    let registry = Registry::start();
+    let application = TcpListener::bind(registry.port(0)).unwrap();
+    let address = application.local_addr().unwrap();
+    let route = format!(
+        "ns/instance?serviceName=orders&ip={}&port={}&ephemeral=false",
+        address.ip(),
+        address.port()
+    );
+    assert_eq!(registry.nacos(APP_TOKEN, "POST", &route).text(), "ok");
+    let is_healthy = || Ok(registry.hosts(APP_TOKEN, "serviceName=orders")[0]["healthy"].clone());
+    drop(application);
+    wait_until_equal("the instance is unhealthy", &json!(false), is_healthy).unwrap();
+    let _application = TcpListener::bind(address).unwrap();
+    wait_until_equal("the instance is healthy", &json!(true), is_healthy).unwrap();
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn only_an_absent_configuration_is_not_found() {
+    let registry = Registry::start();
+    let config = "cs/configs?dataId=app.yaml&group=G";
+    let status = |token, method, params: &str| {
+        let route = format!("{config}{params}");
+        registry.nacos(token, method, &route).status
+    };
+    assert_eq!(status(APP_TOKEN, "GET", ""), 404);
+    assert_eq!(status(APP_TOKEN, "GET", "&tenant=prod"), 403);
+    assert_eq!(status("unknown", "GET", ""), 403);
+    assert_eq!(status(APP_TOKEN, "POST", "&content=a&casMd5=0"), 200);
+    assert_eq!(status(APP_TOKEN, "POST", "&content=b&casMd5=0"), 409);
+    assert_eq!(status(APP_TOKEN, "POST", "&content=b&tag=beta"), 501);
+    assert_eq!(registry.nacos(APP_TOKEN, "GET", config).text(), "a");
+    assert_eq!(
+        registry.get("kv/nacos/public/G/app.yaml")[0]["Value"],
+        "YQ=="
+    );
+}
