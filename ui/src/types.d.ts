@@ -206,7 +206,19 @@ type NodeProgress = {
   Syncs: SyncStatus[];
 };
 type KeyListener = { Node: string; Address: string; Key: string; Recurse: boolean; Feed: boolean };
-type Applied = { Nodes?: NodeProgress[]; Listeners?: KeyListener[] };
+type ApplicationStatus = {
+  Node: string;
+  Key: string;
+  Name: string;
+  Current: boolean;
+  Instances: number;
+  Addresses: string[];
+};
+type Applied = {
+  Nodes?: NodeProgress[];
+  Listeners?: KeyListener[];
+  Applications?: ApplicationStatus[];
+};
 /** A push in steps. `Step` counts from 1, and one step after `Steps` writes the keys. */
 type Rollout = {
   ID: number;

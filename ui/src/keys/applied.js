@@ -49,7 +49,7 @@ export function WhoHasIt({ name }) {
   const [pushes] = useLive([`kv-push/${path}`]);
   /** @type {Loaded<Applied | null>[]} */
   const [applied] = useLive([`kv/${path}?applied`], false);
-  const { Nodes, Listeners } = applied.data ?? {};
+  const { Nodes, Listeners, Applications } = applied.data ?? {};
   // An older agent does not know the one route, and takes the other for a read of the key.
   const isOld = pushes.error?.status === 404 || (applied.data !== undefined && !Nodes);
   const shown = Nodes?.toSorted(
@@ -88,6 +88,7 @@ export function WhoHasIt({ name }) {
       Nodes &&
       Listeners &&
       html`
+        ${Applications && applicationsTable(Applications)}
         <h2>${t('Nodes')}</h2>
         <${Table}
           rows=${shown}
@@ -106,6 +107,28 @@ export function WhoHasIt({ name }) {
         ${Listeners.length > PAGE_ROWS && t('and {n} more', { n: Listeners.length - PAGE_ROWS })}
       `
     }
+  `;
+}
+
+/**
+ * Lists the Nacos applications that follow the keys, with the outdated ones first.
+ * @param {ApplicationStatus[]} applications
+ */
+function applicationsTable(applications) {
+  const rows = applications.toSorted((one, other) => Number(one.Current) - Number(other.Current));
+  /** @type {Column<ApplicationStatus>[]} */
+  const columns = [
+    { title: t('application'), cell: (row) => user(row.Name) },
+    { title: t('state'), cell: (row) => stateWord(row.Current ? 'current' : 'behind') },
+    { title: t('number of instances'), cell: (row) => String(row.Instances) },
+    { title: t('address'), cell: (row) => user(row.Addresses.join(', ')) },
+    { title: t('node'), cell: (row) => nodeAnchor(row.Node) },
+    { title: t('key'), class: 'mono', cell: (row) => user(row.Key) },
+  ];
+  return html`
+    <h2>${t('Applications')}</h2>
+    <${Table} rows=${rows.slice(0, PAGE_ROWS)} columns=${columns} id=${JSON.stringify} />
+    ${rows.length > PAGE_ROWS && t('and {n} more', { n: rows.length - PAGE_ROWS })}
   `;
 }
 

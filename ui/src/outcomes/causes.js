@@ -122,6 +122,8 @@ export function partName(part) {
       return t('calls in the mesh');
     case 'consul-agent':
       return t('requests of a Consul agent');
+    case 'registry-api':
+      return t('requests of Eureka or Nacos clients');
     case 'listener':
       return t('accepting connections');
     case 'anti-entropy':

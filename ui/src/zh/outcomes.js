@@ -47,6 +47,7 @@ export default {
   'requests through a load balancer': '经负载均衡器的请求',
   'calls in the mesh': '网格内的调用',
   'requests of a Consul agent': 'Consul agent 的请求',
+  'requests of Eureka or Nacos clients': 'Eureka 或 Nacos 客户端的请求',
   'accepting connections': '接受连接',
   'updating the catalog': '更新目录',
   'running health checks': '运行健康检查',
