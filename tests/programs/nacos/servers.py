@@ -34,6 +34,8 @@ class Servers:
         self.password = self.create_password(APPLICATION_RULES)
 
     def add_client_agent(self) -> None:
+        if CLIENT_AGENT in self.agents:
+            return
         flags = ("-node=client", f"-bind={CLIENT_AGENT}", f"-client={CLIENT_AGENT}")
         self.agents[CLIENT_AGENT] = self._start(CLIENT_AGENT, "cluster/clients", *flags)
         self.wait_until_healthy()
@@ -87,6 +89,11 @@ class Servers:
     def dns_addresses(self, service: str) -> list[str]:
         query = (f"@{self.api().host}", "-p", "8600", "+short", f"{service}.service.consul")
         return sorted(self.sandbox.run("dig", *query).stdout.split())
+
+    def grpc_connections(self) -> set[str]:
+        """Returns the client's address of each open connection to any agent."""
+        query = ("--no-header", "--tcp", "--numeric", "state", "established", f"sport {GRPC_PORT}")
+        return {line.split()[-1] for line in self.sandbox.run("ss", *query).stdout.splitlines()}
 
     def _start(self, host: str, directory: str, *flags: str) -> Process:
         self.sandbox.write(f"{directory}/protocols.hcl", self._config)
