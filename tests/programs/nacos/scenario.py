@@ -230,10 +230,15 @@ class Scenario:
         assert client.services() == [name]
         assert client.read(name) == "allowed"
 
-    def test_a_provider_needs_only_its_own_service(
+    def test_a_provider_needs_its_own_service_and_the_agentless_node(
         self, servers: Servers, connect: Connect, name: str
     ) -> None:
-        provider = connect(servers.create_password(f'service "{name}" {{ policy = "write" }}'))
+        service_rule = f'service "{name}" {{ policy = "write" }}\n'
+        with pytest.raises(ClientError):
+            connect(servers.create_password(service_rule)).register(name, Instance("127.0.1.2"))
+
+        node_rule = 'node "tribune-agentless" { policy = "read" }'
+        provider = connect(servers.create_password(service_rule + node_rule))
         provider.register(name, Instance("127.0.1.1"))
         assert servers.catalog_addresses(name) == ["127.0.1.1"]
         provider.deregister(name, Instance("127.0.1.1"))

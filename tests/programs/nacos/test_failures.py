@@ -1,6 +1,5 @@
 """While servers fail, Nacos' clients keep their lists and get each new configuration."""
 
-
 from clients import LIBRARIES, Driver, Instance, config_key
 from fleet import Fleet
 from servers import SERVERS, Servers

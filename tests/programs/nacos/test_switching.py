@@ -37,7 +37,7 @@ def test_one_preload_copies_the_chosen_namespaces_and_groups(
     prod = driver.connect("", hosts=[OLD_SERVER], namespace="prod")
     prod.register("billing", instance, group="payments")
 
-    servers.run(*PRELOAD, "-namespace=dev", "-group=payments", "-once")
+    servers.run(*PRELOAD, "-namespace-id=dev", "-group=payments", "-once")
     consumer = driver.connect(servers.password, namespace="dev")
     consumer.wait_for_instances("billing", [instance], group="payments")
     services = servers.api().get("/v1/catalog/services")
@@ -72,7 +72,7 @@ def test_a_preload_without_permission_fails(servers: Servers, driver: Driver) ->
     result = servers.sandbox.run(
         tribune_binary(),
         *PRELOAD,
-        "-namespace=denied",
+        "-namespace-id=denied",
         "-once",
         env={**servers.env(), "CONSUL_HTTP_TOKEN": token},
         check=False,
@@ -103,7 +103,7 @@ def test_an_import_reaches_clients(servers: Servers, driver: Driver, tmp_path: P
     watch = client.listen("shop.yaml")
 
     archive = write_export(tmp_path / "export.zip", files)
-    servers.run("nacos", "import", "-namespace=imported", archive)
+    servers.run("nacos", "import", "-namespace-id=imported", archive)
     watch.wait_for(files["DEFAULT_GROUP/shop.yaml"])
     client.wait_for_content("limits.properties", "daily=5\n", group="payments")
     keys = servers.api().get("/v1/kv/nacos/imported/?keys")
