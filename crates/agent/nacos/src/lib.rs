@@ -25,6 +25,8 @@ use tribune_base::task::{Task, boxed};
 use tribune_http_api::ApiHandle;
 use tribune_registry::Gate;
 
+pub use self::configs::flags_for;
+pub use self::grpc::GrpcPorts;
 use crate::applications::Applications;
 use crate::configs::Config;
 use crate::grpc::Sessions;
@@ -32,9 +34,6 @@ use crate::names::{ConfigKey, ServiceKey};
 use crate::naming::ServiceList;
 use crate::unsupported::UnsupportedCalls;
 use crate::watches::Watches;
-
-pub use crate::configs::flags_for;
-pub use crate::grpc::GrpcPorts;
 
 /// What all Nacos ports of an agent share.
 pub struct Nacos {

@@ -130,7 +130,7 @@ mod tests {
             "71 with config-dir, config-file, config-format, dev and hcl"
         );
         flags.dedup();
-        assert_eq!(flags.len(), 64);
+        assert_eq!(flags.len(), 66);
     }
 
     #[test]

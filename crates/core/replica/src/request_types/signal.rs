@@ -19,8 +19,7 @@ use tribune_state::level::{
     LEVEL_OUTCOMES, LEVEL_RELAY, LEVEL_SAFETY, LEVEL_WARNING_MUTES, Level,
 };
 use tribune_state::mesh_traffic::{CallReport, Calls, PairList, PairSelection};
-use tribune_state::push::ApplicationStatus;
-use tribune_state::push::{HeldReport, NodeReport};
+use tribune_state::push::{ApplicationStatus, HeldReport, NodeReport};
 use tribune_state::{Key, NodeName, SessionId};
 
 use super::outcomes::{HeldOutcomes, OutcomeReport, UnorderedReport};
