@@ -1,6 +1,6 @@
 module tribune.example
 
-go 1.25.3
+go 1.27.0
 
 require (
 	github.com/hashicorp/consul/api v1.33.0

@@ -4,8 +4,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 
 /** @type {Record<string, [string, string]>} The name of an import: its file there, and here. */
 const MODULES = {
-  preact: ['preact/dist/preact.module.js', 'preact.js'],
-  'preact/hooks': ['preact/hooks/dist/hooks.module.js', 'hooks.js'],
+  preact: ['preact/dist/preact.mjs', 'preact.js'],
+  'preact/hooks': ['preact/hooks/dist/hooks.mjs', 'hooks.js'],
   '@preact/signals': ['@preact/signals/dist/signals.module.js', 'signals.js'],
   '@preact/signals-core': ['@preact/signals-core/dist/signals-core.module.js', 'signals-core.js'],
   htm: ['htm/dist/htm.module.js', 'htm.js'],

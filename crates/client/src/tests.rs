@@ -904,7 +904,7 @@ async fn check_lock_after_outage(is_dropped: bool) {
         cut.elapsed()
     );
     // A program that has stopped drops the lock. Then the next one need not wait.
-    let held = Some(held).filter(|_| !is_dropped);
+    let held = (!is_dropped).then_some(held);
     server.hangs.send_replace(false);
     server.wait_for(|key| key.sessions.is_empty()).await;
     let delay = server.key.lock().unwrap().free_at.take();

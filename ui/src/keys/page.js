@@ -160,7 +160,7 @@ function useAction() {
   return [error, (action) => () => action().then(() => setError(null), setError)];
 }
 
-/** @param {string} name @param {ReturnType<useAction>[1]} run @param {KeyRow} [row] None for a folder. */
+/** @param {string} name @param {ReturnType<typeof useAction>[1]} run @param {KeyRow} [row] None for a folder. */
 const changes = (name, run, row) => html`
   <${Write} permission=${toWrite('key', name)} onClick=${run(() => copy(name, !row, false))}>
     ${t('Copy')}

@@ -37,7 +37,7 @@ function verify(text, id) {
   try {
     fields = Object.entries(JSON.parse(text));
   } catch (error) {
-    throw new Error(`${t('This is not valid JSON.')} ${error}`);
+    throw new Error(`${t('This is not valid JSON.')} ${error}`, { cause: error });
   }
   const wanted = new Map(Object.entries(id));
   for (const [field, value] of fields) {

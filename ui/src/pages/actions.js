@@ -33,7 +33,7 @@ async function impactOf({ node, service, id }) {
 /** @param {{target: Target, isDrain?: boolean}} props */
 function Impact({ target, isDrain }) {
   const [impact, setImpact] = useState(
-    /** @type {Awaited<ReturnType<impactOf>> | Error | null} */ (null),
+    /** @type {Awaited<ReturnType<typeof impactOf>> | Error | null} */ (null),
   );
   useEffect(() => {
     impactOf(target).then(setImpact, setImpact);

@@ -30,7 +30,8 @@ pub async fn open(
     for port in &api.config.network.registries {
         let listener = listeners.bind_registry(port, &api.config).await?;
         let (protocol, address) = (port.protocol.name(), &port.address);
-        tracing::info!(protocol, %address, tls = port.uses_tls, "serving another registry's clients");
+        let tls = port.uses_tls;
+        tracing::info!(protocol, %address, tls, "serving another registry's clients");
         opened.push((port.protocol, listener));
     }
 

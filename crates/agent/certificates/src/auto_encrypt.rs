@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -20,6 +19,7 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::clock::{now_s, sleep_during};
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::{Task, spawn_blocking};
+use tribune_client::tls::provider;
 use tribune_client_agent::{ClientAgent, NoCertificate};
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait};
 use tribune_config::RuntimeConfig;
@@ -411,6 +411,6 @@ fn parse(pem: &[u8]) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).flatten().collect();
     let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
     let info = CertificateInfo::parse(chain.first()?)?;
-    let certified = CertifiedKey::from_der(chain, key, &default_provider()).ok()?;
+    let certified = CertifiedKey::from_der(chain, key, &provider()).ok()?;
     Some((certified.into(), info))
 }

@@ -282,11 +282,7 @@ pub fn show(record: &Record) -> String {
         RData::SRV(srv) => {
             let weight = srv.weight;
             let port = srv.port;
-            format!(
-                "{} {weight} {port} {}",
-                srv.priority,
-                &srv.target.to_ascii()
-            )
+            format!("{} {weight} {port} {}", srv.priority, srv.target.to_ascii())
         }
         other => other.to_string(),
     };

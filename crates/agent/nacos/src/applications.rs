@@ -9,8 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tribune_api::push::ApplicationStatus;
 use tribune_cluster::Signal;
-
-use crate::Nacos;
+use tribune_http_api::ApiHandle;
 
 /// How often the report is compared with the one that the leader has.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,14 +109,14 @@ impl Drop for Listing {
 }
 
 /// Sends the report whenever it changes. Never returns.
-pub async fn keep_reporting(nacos: &Nacos) {
+pub async fn keep_reporting(applications: &Applications, handle: &ApiHandle) {
     let mut last_sent = Vec::new();
     let mut repeat_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
-        let api = nacos.handle.api();
+        let api = handle.api();
         let node = &api.config.node.name;
-        let report = nacos.applications.report(node);
+        let report = applications.report(node);
         if report == last_sent && (report.is_empty() || Instant::now() < repeat_at) {
             continue;
         }

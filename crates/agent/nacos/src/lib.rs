@@ -27,10 +27,9 @@ use tribune_registry::Gate;
 
 pub use self::configs::flags_for;
 pub use self::grpc::GrpcPorts;
-use crate::applications::Applications;
-use crate::configs::Config;
 use crate::grpc::Sessions;
-use crate::names::{ConfigKey, ServiceKey};
+use crate::listeners::Listeners;
+use crate::names::ServiceKey;
 use crate::naming::ServiceList;
 use crate::unsupported::UnsupportedCalls;
 use crate::watches::Watches;
@@ -40,9 +39,8 @@ pub struct Nacos {
     handle: Arc<ApiHandle>,
     gate: Gate,
     services: Watches<ServiceKey, ServiceList>,
-    configs: Watches<ConfigKey, Option<Config>>,
+    listeners: Listeners,
     sessions: Sessions,
-    applications: Applications,
     unsupported: UnsupportedCalls,
 }
 
@@ -52,9 +50,8 @@ impl Nacos {
             gate: Gate::new("Nacos", &handle.api().monitoring.outcomes),
             handle,
             services: Watches::default(),
-            configs: Watches::default(),
+            listeners: Listeners::default(),
             sessions: Sessions::default(),
-            applications: Applications::default(),
             unsupported: UnsupportedCalls::default(),
         }
     }
@@ -63,9 +60,9 @@ impl Nacos {
     pub fn upkeep(self: Arc<Self>) -> Task {
         boxed(async move {
             tokio::join!(
-                grpc::keep_renewing(&self),
-                grpc::send_clients_away(&self),
-                applications::keep_reporting(&self),
+                grpc::keep_renewing(&self.sessions, &self.gate),
+                grpc::send_clients_away(&self.sessions, &self.handle),
+                applications::keep_reporting(&self.listeners.applications, &self.handle),
             );
         })
     }

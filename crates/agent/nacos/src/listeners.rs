@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tribune_http_api::HttpError;
-use tribune_registry::{Client, Effect, reads};
+use tribune_registry::{Client, Effect, Gate, reads};
 
-use crate::Nacos;
-use crate::applications::Listing;
+use crate::applications::{Applications, Listing};
 use crate::configs::{self, Config};
 use crate::names::{ConfigKey, NameError};
-use crate::watches::Watch;
+use crate::watches::{Watch, Watches};
 
 /// How long a request waits for the current versions, before it reports only the known changes.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(1);
@@ -82,57 +81,63 @@ impl Listener {
     }
 }
 
-/// Starts to follow configurations for the client of `application`. Returns the listeners, and the
-/// configurations of which the client has another version already.
-///
-/// A token that may not read one of the configurations is not refused, because that would keep the
-/// client from following the others.
-pub async fn start(
-    nacos: &Nacos,
-    client: &Client,
-    application: &str,
-    listens: Vec<Listen>,
-) -> Result<(Vec<Listener>, Vec<SpelledKey>), HttpError> {
-    if listens.len() > LISTENS_MAX {
-        return Err(too_many());
-    }
-    let operation = configs::operation("Nacos.Listen", Effect::Read, None);
-    let check = Box::pin(reads::check_token(client));
-    nacos.gate.run(client, &operation, check).await?;
+/// What all listeners of an agent share.
+#[derive(Default)]
+pub struct Listeners {
+    watches: Watches<ConfigKey, Option<Config>>,
+    pub applications: Applications,
+}
 
-    let mut listeners = Vec::new();
-    for (spelled, known_md5) in listens {
-        listeners.push(Listener {
-            watch: nacos.configs.watch(client, &spelled.key()?),
-            spelled,
-            known_md5,
-            is_outdated: false,
-            listing: None,
-        });
-    }
-    let deadline = Instant::now() + FIRST_READ_TIME_MAX;
-    let mut changed = Vec::new();
-    for listener in &mut listeners {
-        let _ = timeout_at(deadline, listener.watch.wait_for(Option::is_some)).await;
-        let value = listener.watch.borrow().clone();
-        let Some(md5) = current_md5(&value) else {
-            continue;
-        };
-        let is_current = md5 == listener.known_md5;
-        if !is_current {
-            changed.push(listener.spelled.clone());
-            md5.clone_into(&mut listener.known_md5);
-            listener.is_outdated = true;
+impl Listeners {
+    /// Starts to follow configurations for the client of `application`. Returns the listeners, and
+    /// the configurations of which the client has another version already.
+    ///
+    /// A token that may not read one of the configurations is not refused, because that would keep
+    /// the client from following the others.
+    pub async fn start(
+        &self,
+        gate: &Gate,
+        client: &Client,
+        application: &str,
+        listens: Vec<Listen>,
+    ) -> Result<(Vec<Listener>, Vec<SpelledKey>), HttpError> {
+        if listens.len() > LISTENS_MAX {
+            return Err(too_many());
         }
-        let key = listener.spelled.key()?.kv_name();
-        let address = client.machine_address();
-        listener.listing = Some(
-            nacos
-                .applications
-                .add(key, application, address, is_current),
-        );
+        let operation = configs::operation("Nacos.Listen", Effect::Read, None);
+        let check = Box::pin(reads::check_token(client));
+        gate.run(client, &operation, check).await?;
+
+        let mut listeners = Vec::new();
+        for (spelled, known_md5) in listens {
+            listeners.push(Listener {
+                watch: self.watches.watch(client, &spelled.key()?),
+                spelled,
+                known_md5,
+                is_outdated: false,
+                listing: None,
+            });
+        }
+        let deadline = Instant::now() + FIRST_READ_TIME_MAX;
+        let mut changed = Vec::new();
+        for listener in &mut listeners {
+            let _ = timeout_at(deadline, listener.watch.wait_for(Option::is_some)).await;
+            let value = listener.watch.borrow().clone();
+            let Some(md5) = current_md5(&value) else {
+                continue;
+            };
+            let is_current = md5 == listener.known_md5;
+            if !is_current {
+                changed.push(listener.spelled.clone());
+                md5.clone_into(&mut listener.known_md5);
+                listener.is_outdated = true;
+            }
+            let key = listener.spelled.key()?.kv_name();
+            let address = client.machine_address();
+            listener.listing = Some(self.applications.add(key, application, address, is_current));
+        }
+        Ok((listeners, changed))
     }
-    Ok((listeners, changed))
 }
 
 /// Returns the hash of a watched configuration, which is empty if the configuration is absent.

@@ -53,6 +53,7 @@ pub struct Digest(String);
 
 impl Digest {
     pub fn of(bytes: &[u8]) -> Digest {
-        Digest(format!("{:x}", Sha256::digest(bytes)))
+        let hash = Sha256::digest(bytes);
+        Digest(hash.iter().map(|byte| format!("{byte:02x}")).collect())
     }
 }

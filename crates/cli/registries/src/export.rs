@@ -155,7 +155,8 @@ mod tests {
     }
 
     fn sample() -> Vec<u8> {
-        let metadata = "\u{feff}metadata:\r\n- appName: ''\r\n  dataId: orders\r\n  desc: null\r\n  \
+        let metadata = "\u{feff}metadata:\r\n- appName: ''\r\n  dataId: orders\r\n  \
+                        desc: null\r\n  \
                         group: PAY\r\n  type: yaml\r\n";
         archive(&[
             ("PAY/orders", "a: 1\r\n"),

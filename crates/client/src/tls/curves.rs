@@ -7,7 +7,6 @@ use p256::ecdsa::signature::Signer as _;
 use p256::ecdsa::signature::hazmat::PrehashVerifier as _;
 use p256::pkcs8::{DecodePrivateKey as _, EncodePrivateKey as _, EncodePublicKey as _};
 use ring::digest::{self, SHA256, SHA384, SHA512};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::crypto::{CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::alg_id::{
@@ -43,7 +42,7 @@ pub(super) fn provider() -> CryptoProvider {
     // rustls needs `'static` lists, so they are built and leaked once.
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let WebPkiSupportedAlgorithms { all, mapping } =
-            default_provider().signature_verification_algorithms;
+            ring_provider().signature_verification_algorithms;
         WebPkiSupportedAlgorithms {
             all: [all, &WITH_SHA512, &WITH_SHORTER_HASH].concat().leak(),
             mapping: [mapping, &[(P521_SCHEME, &WITH_SHA512)]].concat().leak(),
@@ -52,8 +51,13 @@ pub(super) fn provider() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
         key_provider: &Keys,
-        ..default_provider()
+        ..ring_provider()
     }
+}
+
+#[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
+fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 /// An ECDSA verification algorithm.
@@ -172,8 +176,8 @@ impl SigningKey for P521Key {
 
 impl Signer for P521Key {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let signed = p521::ecdsa::SigningKey::from_bytes(&self.0.to_bytes())
-            .and_then(|key| key.try_sign(message));
+        let signed: Result<p521::ecdsa::Signature, _> =
+            p521::ecdsa::SigningKey::from(&self.0).try_sign(message);
         signed
             .map(|signature| signature.to_der().as_bytes().to_vec())
             .map_err(|error| Error::General(error.to_string()))

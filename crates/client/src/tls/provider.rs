@@ -26,6 +26,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 #[cfg(all(feature = "ring", not(feature = "curves")))]
+#[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
 fn built_in() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

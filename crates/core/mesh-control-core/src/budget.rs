@@ -101,7 +101,7 @@ impl Budget {
     /// `limit`.
     fn take(&self, bytes: usize, limit: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
-        self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.used_bytes.try_update(Relaxed, Relaxed, add).is_ok()
     }
 }
 
@@ -145,9 +145,7 @@ impl Reservation {
             let fits = new_bytes <= self.spare_part_bytes || total <= bytes_max / SPARE_DIVISOR;
             fits.then_some(total)
         };
-        let has_room = spare_bytes
-            .fetch_update(Relaxed, Relaxed, new_total)
-            .is_ok();
+        let has_room = spare_bytes.try_update(Relaxed, Relaxed, new_total).is_ok();
         if has_room {
             self.spare_part_bytes = new_bytes;
         }

@@ -38,7 +38,7 @@ where
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 fn row_with_every_variant() -> ours::Row {

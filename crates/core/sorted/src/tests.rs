@@ -176,9 +176,9 @@ fn a_map_has_the_bytes_of_a_standard_one_and_reads_entries_in_any_order() {
         let mut model = BTreeMap::new();
         model.extend(entries.clone());
         // A list of pairs has the encoding of a map, here with repeated and unordered keys.
-        let unordered = postcard::to_allocvec(&entries).unwrap();
+        let unordered = postcard::to_vec(&entries).unwrap();
         let map: SortedMap<u32, u32> = postcard::from_bytes(&unordered).unwrap();
         assert!(model.iter().all(|(key, value)| map[key] == *value));
-        assert_eq!(postcard::to_allocvec(&map), postcard::to_allocvec(&model));
+        assert_eq!(postcard::to_vec(&map), postcard::to_vec(&model));
     }
 }

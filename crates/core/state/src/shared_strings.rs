@@ -191,8 +191,8 @@ mod tests {
                 prop_assert_eq!(compact.get(key), Some(text.as_str()));
             }
             prop_assert_eq!(compact.is_empty(), map.is_empty());
-            let bytes = postcard::to_allocvec(&map).unwrap();
-            prop_assert_eq!(&postcard::to_allocvec(&compact).unwrap(), &bytes);
+            let bytes = postcard::to_vec(&map).unwrap();
+            prop_assert_eq!(&postcard::to_vec(&compact).unwrap(), &bytes);
             prop_assert_eq!(postcard::from_bytes::<TextMap>(&bytes).unwrap(), compact);
         }
     }

@@ -142,7 +142,12 @@ pub(crate) struct Resource {
 impl From<Any> for Resource {
     fn from(body: Any) -> Resource {
         // The version is the first 16 hexadecimal digits of the hash.
-        let version = format!("{:.16x}", Sha256::digest(&body.value));
+        let hash = Sha256::digest(&body.value);
+        let version = hash
+            .iter()
+            .take(8)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         Resource {
             body,
             version,

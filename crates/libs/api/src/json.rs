@@ -277,7 +277,7 @@ pub fn decode_base64(text: &str) -> Result<Bytes, String> {
         .map_err(|error| {
             let at = match error {
                 base64::DecodeError::InvalidByte(at, _)
-                | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+                | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
                 // Base64 text consists of groups of four characters. The other errors mean that the
                 // last group is incomplete, and name no position. So report the position at which
                 // that group starts.

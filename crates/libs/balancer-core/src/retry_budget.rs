@@ -33,7 +33,7 @@ impl RetryBudget {
     /// Takes one retry from the budget. Returns false if the budget is exhausted.
     pub fn spend(&self) -> bool {
         let pay = |saved: u64| saved.checked_sub(RETRY_COST);
-        self.saved.fetch_update(Relaxed, Relaxed, pay).is_ok()
+        self.saved.try_update(Relaxed, Relaxed, pay).is_ok()
     }
 }
 

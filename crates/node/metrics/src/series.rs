@@ -213,7 +213,7 @@ fn load_float(bits: &AtomicU64) -> f64 {
 fn add_float(sum: &AtomicU64, number: f64) {
     let added = |bits| Some((f64::from_bits(bits) + number).to_bits());
     // The update cannot fail, because the closure always returns `Some`.
-    let _ = sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
+    let _ = sum.try_update(Ordering::Relaxed, Ordering::Relaxed, added);
 }
 
 fn store_max(cell: &AtomicU64, bits: u64) {

@@ -311,6 +311,7 @@ pub fn verify_chain<'a, 'der>(
 impl Default for PortTlsSettings {
     fn default() -> PortTlsSettings {
         PortTlsSettings {
+            #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
             provider: ring::default_provider().into(),
             versions: rustls::ALL_VERSIONS,
             roots: RootCertStore::empty().into(),

@@ -28,7 +28,7 @@ impl WarningPace {
         let now_s = now().as_secs();
         let postpone_if_due = |next_s: u64| (now_s >= next_s).then_some(now_s + self.interval_s);
         self.next_s
-            .fetch_update(Relaxed, Relaxed, postpone_if_due)
+            .try_update(Relaxed, Relaxed, postpone_if_due)
             .is_ok()
     }
 }

@@ -33,5 +33,6 @@ pub fn first_changed(folder: &Path, sums: BTreeMap<String, String>) -> Option<St
 }
 
 pub fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    let hash = Sha256::digest(bytes);
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }

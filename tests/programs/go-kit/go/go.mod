@@ -1,6 +1,6 @@
 module tribune.test/go-client
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/go-kit/kit v0.13.0

@@ -188,7 +188,7 @@ async fn the_agents_certificate_is_sent_to_servers_that_request_one() {
     let client = rcgen::generate_simple_self_signed(["agent".to_owned()]).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(client.cert.der().clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tribune_client::tls::provider();
     let builder = rustls::server::WebPkiClientVerifier::builder_with_provider(
         Arc::new(roots),
         provider.clone(),

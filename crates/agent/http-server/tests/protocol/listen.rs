@@ -20,6 +20,7 @@ use tribune_http_server::server::Stream as _;
 fn early_client(to: SocketAddr, root: CertificateDer<'static>) {
     let mut roots = RootCertStore::empty();
     roots.add(root).unwrap();
+    #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().unwrap();
@@ -72,6 +73,7 @@ async fn bytes_came_resolves_when_bytes_arrive() {
 fn self_signed_tls() -> (Tls, CertificateDer<'static>) {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider);
     let config = config
@@ -130,6 +132,7 @@ async fn handshake_with(client: fn(std::net::TcpStream)) -> Result<Socket, Hands
 }
 
 fn client_without_roots() -> ClientConnection {
+    #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().unwrap();

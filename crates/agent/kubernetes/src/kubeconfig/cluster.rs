@@ -46,7 +46,12 @@ impl Cluster {
     pub fn fingerprint(&self) -> Result<String, ConfigError> {
         let ca = self.ca.read()?.replace(char::is_whitespace, "");
         let identity = if ca.is_empty() { &self.server } else { &ca };
-        Ok(format!("{:.12x}", Sha256::digest(identity)))
+        let hash = Sha256::digest(identity);
+        Ok(hash
+            .iter()
+            .take(6)
+            .map(|byte| format!("{byte:02x}"))
+            .collect())
     }
 
     fn warn(&self, warnings: &mut Vec<Warning>) {

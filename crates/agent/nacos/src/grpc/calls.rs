@@ -12,7 +12,7 @@ use crate::configs::{self, Publication};
 use crate::instance::{Lifetime, SentInstance};
 use crate::names::ConfigKey;
 use crate::naming::{self, HostFilter, Page};
-use crate::{Nacos, listeners, watches};
+use crate::{Nacos, watches};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
@@ -101,8 +101,8 @@ impl Call<'_> {
         }
     }
 
-    /// Registers or deregisters ephemeral instances. As in Nacos, each request replaces all that the
-    /// connection holds for the service, so a deregistration need not look at its instance.
+    /// Registers or deregisters ephemeral instances. As in Nacos, each request replaces all that
+    /// the connection holds for the service, so a deregistration need not look at its instance.
     async fn replace_held(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
         let service = request.service()?;
         let (name, wanted): (_, Vec<SentInstance>) = match request.action.as_str() {
@@ -248,8 +248,11 @@ impl Call<'_> {
                 .map(|entry| (entry.spelled_key(), entry.md5))
                 .collect();
             let application = self.session.application.get().map_or("", String::as_str);
-            let (listeners, changed) =
-                listeners::start(self.nacos, &self.client, application, listens).await?;
+            let (listeners, changed) = self
+                .nacos
+                .listeners
+                .start(&self.nacos.gate, &self.client, application, listens)
+                .await?;
             for listener in listeners {
                 self.session.listen(listener)?;
             }

@@ -69,7 +69,7 @@ pub async fn serve(nacos: Arc<Nacos>, mut socket: Socket, tls: Option<Tls>, clie
     // A registration that is under way must end first, or its instance would be left behind.
     while requests.join_next().await.is_some() {}
     nacos.sessions.close(&session);
-    Box::pin(session.held.release(&nacos)).await;
+    Box::pin(session.held.release(&nacos.gate)).await;
 }
 
 /// Starts a task in `requests` for each request, until the connection ends.
@@ -231,8 +231,8 @@ impl Messages {
         }
     }
 
-    /// Returns the next message, or `None` at the end of the request. While a large message arrives,
-    /// it counts against the agent's memory budget for request bodies.
+    /// Returns the next message, or `None` at the end of the request. While a large message
+    /// arrives, it counts against the agent's memory budget for request bodies.
     async fn next(&mut self, nacos: &Nacos, session: &Session) -> Result<Option<Payload>, Refusal> {
         let mut reservation = None;
         loop {

@@ -1,31 +1,19 @@
 //! The ephemeral instances that a connection holds.
-//!
-//! Their clients send no heartbeats, so the agent renews their leases. If one has vanished from the
-//! catalog, as after an outage or a restore, the agent registers it again.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use tokio::time::sleep;
 use tribune_http_api::HttpError;
-use tribune_registry::{Client, Effect, instances};
-use tribune_state::Caller;
+use tribune_registry::{Client, Effect, Gate};
 use tribune_state::ids::ServiceId;
 
-use super::session::Session;
-use crate::Nacos;
 use crate::instance::{Lifetime, SentInstance};
 use crate::names::ServiceKey;
 use crate::naming::{self, operation};
 
-/// The pause between two renewals. Several in a row may fail before a lease ends.
-const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 /// The most requests that one round of renewals, or one batch of instances, has under way.
 const REQUESTS_AT_ONCE_MAX: usize = 64;
-/// The most instances in one renewal, which keeps that request small.
-const RENEWAL_INSTANCES_MAX: usize = 1000;
 /// The most instances that one connection may hold. A gateway registers those of many others.
 const INSTANCES_MAX: usize = 10_000;
 
@@ -37,11 +25,11 @@ pub struct HeldInstances {
     writing: tokio::sync::Mutex<()>,
 }
 
-struct HeldInstance {
+pub struct HeldInstance {
     /// The client with whose token the instance was registered.
-    client: Client,
-    service: ServiceKey,
-    id: ServiceId,
+    pub client: Client,
+    pub service: ServiceKey,
+    pub id: ServiceId,
     sent: SentInstance,
 }
 
@@ -92,10 +80,10 @@ impl HeldInstances {
     }
 
     /// Removes all instances, because the connection has closed.
-    pub async fn release(&self, nacos: &Nacos) {
+    pub async fn release(&self, gate: &Gate) {
         let _writing = self.writing.lock().await;
         let all = self.all();
-        let removals = all.iter().map(|held| self.release_one(nacos, held));
+        let removals = all.iter().map(|held| self.release_one(gate, held));
         // The gate reports a failure, and the instance then leaves when its lease ends.
         let _ = run_all(removals.collect()).await;
     }
@@ -106,10 +94,10 @@ impl HeldInstances {
         self.instances().clear();
     }
 
-    async fn release_one(&self, nacos: &Nacos, held: &HeldInstance) -> Result<(), HttpError> {
+    async fn release_one(&self, gate: &Gate, held: &HeldInstance) -> Result<(), HttpError> {
         let operation = operation("Nacos.Disconnect", Effect::Write, Some(&held.service));
         let work = Box::pin(self.deregister(&held.client, &held.id));
-        nacos.gate.run(&held.client, &operation, work).await
+        gate.run(&held.client, &operation, work).await
     }
 
     async fn register(&self, held: HeldInstance) -> Result<(), HttpError> {
@@ -131,7 +119,7 @@ impl HeldInstances {
     }
 
     /// Registers an instance again, if this connection still holds it.
-    async fn repair(&self, nacos: &Nacos, id: &ServiceId) -> Result<(), HttpError> {
+    pub async fn repair(&self, gate: &Gate, id: &ServiceId) -> Result<(), HttpError> {
         let _writing = self.writing.lock().await;
         let Some(held) = self.instances().get(id).cloned() else {
             return Ok(());
@@ -144,10 +132,10 @@ impl HeldInstances {
         } = &*held;
         let operation = operation("Nacos.Register", Effect::Write, Some(service));
         let work = naming::register_if_absent(client, service, sent, &self.lifetime);
-        nacos.gate.run(client, &operation, Box::pin(work)).await
+        gate.run(client, &operation, Box::pin(work)).await
     }
 
-    fn all(&self) -> Vec<Arc<HeldInstance>> {
+    pub fn all(&self) -> Vec<Arc<HeldInstance>> {
         self.instances().values().cloned().collect()
     }
 
@@ -158,53 +146,8 @@ impl HeldInstances {
     }
 }
 
-/// Instances that are renewed together, each with the session that holds it. They have the same
-/// service and token.
-type Renewal = [(Arc<HeldInstance>, Arc<Session>)];
-
-/// Renews the instances of all connections. Never returns.
-pub async fn keep_renewing(nacos: &Nacos) {
-    loop {
-        sleep(RENEWAL_PAUSE).await;
-        let mut groups: HashMap<(Caller, ServiceKey), Vec<_>> = HashMap::new();
-        for session in nacos.sessions.all() {
-            for held in session.held.all() {
-                let key = (held.client.caller.clone(), held.service.clone());
-                groups.entry(key).or_default().push((held, session.clone()));
-            }
-        }
-        let mut renewals = Vec::new();
-        for group in groups.values() {
-            for renewal in group.chunks(RENEWAL_INSTANCES_MAX) {
-                renewals.push(renew(nacos, renewal));
-            }
-        }
-        // The gate reports a failure, and the next round tries again.
-        let _ = run_all(renewals).await;
-    }
-}
-
-async fn renew(nacos: &Nacos, renewal: &Renewal) -> Result<(), HttpError> {
-    let Some((first, _)) = renewal.first() else {
-        return Ok(());
-    };
-    let name = first.service.catalog_name();
-    let ids = renewal.iter().map(|(held, _)| held.id.clone()).collect();
-    let operation = operation("Nacos.Renew", Effect::Renewal, Some(&first.service));
-    let work = Box::pin(instances::renew(&first.client, &name, ids));
-    let missing = nacos.gate.run(&first.client, &operation, work).await?;
-
-    let mut repairs = Vec::new();
-    for (held, session) in renewal {
-        if missing.contains(&held.id) {
-            repairs.push(session.held.repair(nacos, &held.id));
-        }
-    }
-    run_all(repairs).await
-}
-
 /// Runs all requests to their end, some of them at a time. Returns the first error.
-async fn run_all(
+pub async fn run_all(
     requests: Vec<impl Future<Output = Result<(), HttpError>>>,
 ) -> Result<(), HttpError> {
     let mut running = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE_MAX);

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use tribune_http_api::ApiHandle;
 use tribune_registry::reads;
 
-use crate::Nacos;
+use super::session::Sessions;
 
 /// Far longer than an election, and short enough for the clients to register elsewhere before their
 /// leases end.
@@ -17,10 +18,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Closes all connections each time that the agent has been without a leader for too long. Their
 /// instances stay registered. Never returns.
-pub async fn send_clients_away(nacos: &Nacos) {
+pub async fn send_clients_away(sessions: &Sessions, handle: &ApiHandle) {
     loop {
-        await_long_absence_of_leader(nacos).await;
-        let sessions = nacos.sessions.all();
+        await_long_absence_of_leader(handle).await;
+        let sessions = sessions.all();
         if !sessions.is_empty() {
             tracing::warn!(
                 connections = sessions.len(),
@@ -34,11 +35,11 @@ pub async fn send_clients_away(nacos: &Nacos) {
     }
 }
 
-async fn await_long_absence_of_leader(nacos: &Nacos) {
+async fn await_long_absence_of_leader(handle: &ApiHandle) {
     let mut last_seen_at = Instant::now();
     while last_seen_at.elapsed() < LEADERLESS_TIME_MAX {
         sleep(CHECK_INTERVAL).await;
-        if reads::has_leader(&nacos.handle.api()) {
+        if reads::has_leader(&handle.api()) {
             last_seen_at = Instant::now();
         }
     }

@@ -1,7 +1,7 @@
 //! The gRPC protocol of Nacos 2 and 3.
 //!
-//! It has two methods, whose messages are JSON inside a `payload`. Through the first, a client makes
-//! its `calls`. The second is a stream, on which the server pushes changes. Only the TCP
+//! It has two methods, whose messages are JSON inside a `payload`. Through the first, a client
+//! makes its `calls`. The second is a stream, on which the server pushes changes. Only the TCP
 //! `connection` ties the two together, and its state is a `session`. An ephemeral instance lives as
 //! long as its session: see `held`.
 
@@ -12,6 +12,7 @@ mod isolation;
 mod messages;
 mod payload;
 mod pushes;
+mod renewals;
 mod session;
 
 use std::sync::Arc;
@@ -24,8 +25,8 @@ use tribune_http_server::clients::Clients;
 use tribune_http_server::{Listener, LostConnection, ServerLimits, Service as _};
 use tribune_os::net::tcp::is_client_gone;
 
-pub(crate) use self::held::keep_renewing;
 pub(crate) use self::isolation::send_clients_away;
+pub(crate) use self::renewals::keep_renewing;
 pub(crate) use self::session::Sessions;
 use crate::Nacos;
 

@@ -67,8 +67,10 @@ pub async fn remove(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply
 pub async fn listen(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let listens = parse_listens(call.get("Listening-Configs"))?;
     let application = call.request.header("Client-AppName");
-    let (mut listeners, mut changed) =
-        listeners::start(nacos, client, application, listens).await?;
+    let (mut listeners, mut changed) = nacos
+        .listeners
+        .start(&nacos.gate, client, application, listens)
+        .await?;
     if changed.is_empty() {
         // The client cancels this request by closing its connection.
         call.request.transfer.set_awaits_answer(false);

@@ -198,9 +198,13 @@ mod tests {
         fn both_forms_of_metadata_give_the_same(
             entries in prop::collection::btree_map("[a-z.]{1,5}", "[a-z=:]{0,5}", 0..4),
         ) {
-            let pairs: Vec<_> = entries.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            let pairs: Vec<_> = entries
+                .iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect();
             prop_assert_eq!(&metadata(&pairs.join(",")).unwrap(), &entries);
-            prop_assert_eq!(&metadata(&serde_json::to_string(&entries).unwrap()).unwrap(), &entries);
+            let json = serde_json::to_string(&entries).unwrap();
+            prop_assert_eq!(&metadata(&json).unwrap(), &entries);
         }
     }
 }

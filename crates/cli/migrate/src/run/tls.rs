@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ClientConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
 use rustls::server::ParsedCertificate;
 use tokio::io::AsyncWriteExt as _;
@@ -21,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tribune_api::operator::keys::Certificates;
 use tribune_client::Client;
-use tribune_client::tls::AnyServer;
+use tribune_client::tls::{AnyServer, provider};
 use tribune_pki::CertificateInfo;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_certificate;
@@ -245,7 +244,7 @@ async fn fetch_certificate(
 ) -> Result<ServerCertificate, HandshakeError> {
     let name = ServerName::try_from(format!("server.{datacenter}.consul"))?;
     let verifier = Arc::new(AnyServer::default());
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(verifier.clone())

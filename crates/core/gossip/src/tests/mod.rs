@@ -509,8 +509,8 @@ fn only_nodes_of_allowed_networks_take_part() {
         world.join(4, 0);
         world.join(1, 4);
         world.run(seconds(90.0));
-        for at in 0..3 {
-            let members = world.nodes[at].pool.members();
+        for node in &world.nodes[..3] {
+            let members = node.pool.members();
             let members: Vec<_> = members
                 .map(|member| (&*member.name, member.status))
                 .collect();
@@ -520,7 +520,7 @@ fn only_nodes_of_allowed_networks_take_part() {
                 address: address(4).ip(),
                 setting: "networks",
             };
-            assert!(world.nodes[at].notices.contains(&refused), "SEED={seed}");
+            assert!(node.notices.contains(&refused), "SEED={seed}");
         }
         for (at, expected) in [
             (1, "it is not in networks of this agent"),
@@ -640,9 +640,9 @@ fn ended_members_are_reaped() {
     let mut world = World::new(0);
     world.start(3);
     world.run(seconds(5.0));
-    for at in 0..3 {
-        world.nodes[at].pool.state.timing.reconnect_timeout = seconds(100.0);
-        world.nodes[at].pool.state.timing.tombstone_timeout = seconds(40.0);
+    for node in &mut world.nodes[..3] {
+        node.pool.state.timing.reconnect_timeout = seconds(100.0);
+        node.pool.state.timing.tombstone_timeout = seconds(40.0);
     }
     world.kill(1);
     world.step(2, Input::Leave);

@@ -280,7 +280,7 @@ mod tests {
     fn the_end_is_searched_only_in_new_bytes() {
         let mut endless = vec![PING, 0xdd, 0xff, 0xff, 0xff, 0xff];
         let mut end = MessageEnd::default();
-        for _ in 0..1000 {
+        while endless.len() < 1000 {
             endless.push(0xc0);
             assert_eq!(end.find(&endless), Ok(None));
             assert_eq!(end.position, endless.len());

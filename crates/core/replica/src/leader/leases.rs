@@ -118,8 +118,8 @@ impl Leases {
         }
     }
 
-    /// Forgets the lease of a removed instance. `view` may be ahead of the removal, so this starts a
-    /// new lease if the instance has registered again.
+    /// Forgets the lease of a removed instance. `view` may be ahead of the removal, so this starts
+    /// a new lease if the instance has registered again.
     fn after_removal(&mut self, now: Duration, view: &View, id: &ServiceId) {
         self.ending.remove(id);
         self.deadlines.remove(id);

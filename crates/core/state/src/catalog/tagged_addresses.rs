@@ -122,8 +122,8 @@ mod tests {
                 prop_assert_eq!(compact.is_empty(), map.is_empty());
                 prop_assert_eq!(compact.0.capacity(), map.len());
                 prop_assert_eq!(format!("{compact:?}"), format!("{map:?}"));
-                let bytes = postcard::to_allocvec(&map).unwrap();
-                prop_assert_eq!(&postcard::to_allocvec(&compact).unwrap(), &bytes);
+                let bytes = postcard::to_vec(&map).unwrap();
+                prop_assert_eq!(&postcard::to_vec(&compact).unwrap(), &bytes);
                 prop_assert_eq!(postcard::from_bytes::<TaggedAddresses>(&bytes).unwrap(), compact);
             }
         }

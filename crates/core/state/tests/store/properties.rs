@@ -241,7 +241,7 @@ proptest! {
         for command in commands {
             let at = LogIndex(store.at().0 + 1);
             let outcome = store.apply(&Entry { at, stamp: Stamp::default(), command }).outcome;
-            let bytes = postcard::to_extend(&outcome, Vec::new()).unwrap();
+            let bytes = postcard::to_vec(&outcome).unwrap();
             prop_assert_eq!(postcard::from_bytes(&bytes), Ok(outcome));
         }
     }

@@ -61,7 +61,7 @@ impl ConnectionLimiter {
     /// `None`.
     pub fn try_acquire(self: &Arc<ConnectionLimiter>) -> Option<Permit> {
         let increment_if_free = |used| (used < self.limit.load(Relaxed)).then_some(used + 1);
-        let reserved = self.used.fetch_update(Relaxed, Relaxed, increment_if_free);
+        let reserved = self.used.try_update(Relaxed, Relaxed, increment_if_free);
         if reserved.is_err() {
             self.report_full();
             return None;

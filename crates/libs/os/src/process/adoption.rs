@@ -59,9 +59,17 @@ impl Adoption {
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
         // If we cannot listen for SIGCHLD, give up on reaping. This function runs alongside the
         // child program until the caller drops it, and cannot return, so wait forever.
-        let Ok(mut child_exits) = signal(SignalKind::child()) else {
-            return pending().await;
-        };
+        match signal(SignalKind::child()) {
+            Ok(child_exits) => self.reap_after_each_exit(program, child_exits).await,
+            Err(_) => pending().await,
+        }
+    }
+
+    async fn reap_after_each_exit(
+        &self,
+        program: i32,
+        mut child_exits: tokio::signal::unix::Signal,
+    ) -> Infallible {
         loop {
             let mut ids = process_table::ids();
             ids.retain(|id| *id != program && !self.bystanders.contains(id));

@@ -149,6 +149,7 @@ impl KeeperCredentials {
     }
 
     fn tls_parts(&self) -> io::Result<TlsParts> {
+        #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
         let provider = provider::default_provider();
         let verifier = LaterVerifier {
             algorithms: provider.signature_verification_algorithms,

@@ -134,8 +134,7 @@ async fn grpc_and_h2c_reach_the_instance_with_http2() {
 async fn a_route_that_skips_verification_shares_no_connection_with_one_that_verifies() {
     let made = rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    let server =
-        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let server = ServerConfig::builder_with_provider(tribune_client::tls::provider());
     let server = server
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -25,7 +25,7 @@ pub fn run(module: &Path, arguments: &[&str]) -> Result<String> {
     workspace::output(command(module).args(arguments))
 }
 
-/// `go` in a folder. An installed Go fetches the version that the official client needs.
+/// `go` in a folder.
 pub fn command(folder: &Path) -> Command {
     let mut go = Command::new("go");
     go.current_dir(folder).envs(ENVIRONMENT);
@@ -33,8 +33,7 @@ pub fn command(folder: &Path) -> Command {
 }
 
 /// The programs run for seconds, so they are built without optimisation and debug information.
-pub const ENVIRONMENT: [(&str, &str); 3] = [
-    ("GOTOOLCHAIN", "go1.27.3"),
+pub const ENVIRONMENT: [(&str, &str); 2] = [
     (
         "GOFLAGS",
         "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false",

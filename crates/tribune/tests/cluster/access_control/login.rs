@@ -69,9 +69,7 @@ impl Provider {
         let made =
             rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
         let key = made.signing_key.serialize_der().try_into().expect("a key");
-        let tls = rustls::ServerConfig::builder_with_provider(
-            rustls::crypto::ring::default_provider().into(),
-        );
+        let tls = rustls::ServerConfig::builder_with_provider(tribune_client::tls::provider());
         let tls = tls
             .with_safe_default_protocol_versions()
             .expect("versions")

@@ -106,10 +106,10 @@ pub fn resolve(server: SocketAddr, name: &str) -> anyhow::Result<Vec<Ipv4Addr>> 
     let length = uninterrupted(|| socket.recv(&mut answer))?;
     anyhow::ensure!(answer[3] & 15 == 0, "status {}", answer[3] & 15);
     // Each record has a pointer to the name, its type, class and TTL, and ends with the address.
-    let records = answer[question.len()..length]
-        .chunks_exact(16)
-        .take(usize::from(answer[7]));
+    let (records, _) = answer[question.len()..length].as_chunks::<16>();
     Ok(records
+        .iter()
+        .take(usize::from(answer[7]))
         .map(|record| Ipv4Addr::new(record[12], record[13], record[14], record[15]))
         .collect())
 }

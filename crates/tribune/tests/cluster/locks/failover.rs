@@ -183,7 +183,7 @@ impl Leaders {
             (!leads).then_some(server),
             "server {server} leads: {leads}"
         );
-        self.current = Some(change).filter(|_| leads);
+        self.current = leads.then_some(change);
         at
     }
 }

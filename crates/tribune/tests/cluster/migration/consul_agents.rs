@@ -44,8 +44,7 @@ pub fn tls_config(ca: &Path, name: Option<&str>) -> Arc<ClientConfig> {
     let certificate = |file: &str| CertificateDer::from_pem_file(ca.join(file)).expect("a file");
     let mut roots = RootCertStore::empty();
     roots.add(certificate("consul-agent-ca.pem")).expect("a CA");
-    let config =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = ClientConfig::builder_with_provider(tribune_client::tls::provider());
     let config = config
         .with_safe_default_protocol_versions()
         .expect("versions");

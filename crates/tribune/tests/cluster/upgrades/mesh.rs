@@ -137,8 +137,8 @@ fn assert_signed(leaf: &Value, root: &Value) {
     };
     let mut roots = RootCertStore::empty();
     roots.add(parse(root)).expect("a root");
-    let provider = rustls::crypto::ring::default_provider();
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into());
+    let provider = tribune_client::tls::provider();
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
     let verifier = verifier.build().expect("a verifier");
     verifier
         .verify_client_cert(&parse(leaf), &[], UnixTime::now())

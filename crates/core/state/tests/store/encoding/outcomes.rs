@@ -94,7 +94,7 @@ fn outcomes() -> Vec<Outcome> {
 fn the_bytes_of_every_variant_stay_the_same() {
     let mut lines = String::new();
     for outcome in outcomes() {
-        let bytes = postcard::to_extend(&outcome, Vec::new()).unwrap();
+        let bytes = postcard::to_vec(&outcome).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok(outcome));
         lines.push_str(&hex_lines(&bytes));
     }

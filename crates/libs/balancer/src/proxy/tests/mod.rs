@@ -916,6 +916,7 @@ fn a_connection_is_passed_on_as_it_is() {
 /// A certificate for `web.test`, and clients that trust no other one.
 pub(super) fn tls() -> (TlsConfigs, TlsConfigs) {
     let self_signed = rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap();
+    #[expect(deprecated, reason = "Tribune uses ring, as ADR 2 explains")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let server = rustls::ServerConfig::builder_with_provider(provider.clone());
     let server = server

@@ -142,7 +142,7 @@ async fn client(balancer: SocketAddr, is_over: Arc<AtomicBool>) -> Vec<(Instant,
                     .and_then(Answer::good)
                 {
                     Ok(answer) => {
-                        open = Some(connection).filter(|_| !answer.closes);
+                        open = (!answer.closes).then_some(connection);
                         Outcome::Answered
                     }
                     Err(_) => Outcome::Failed,
