@@ -35,7 +35,7 @@ class Caller:
             await self._pipeline()
         else:
             channels = [await self._open(record) for record in self._records]
-            await asyncio.gather(*map(self._play_one, channels, self._records))
+            await asyncio.gather(*map(self._play_one, channels, self._records, strict=True))
 
     def hang_up(self) -> None:
         for wire in self._wires:

@@ -38,11 +38,11 @@ def generate(pair: Pair, seed: int) -> Script:
     return replace(theme(_Author(random, pair)), theme=_name(theme))
 
 
-def _weights(pair: Pair) -> dict["_Theme", int]:
+def _weights(pair: Pair) -> dict[_Theme, int]:
     return _THEMES | (_MESH_THEMES if pair == "mesh" else {})
 
 
-def _name(theme: "_Theme") -> str:
+def _name(theme: _Theme) -> str:
     return theme.__name__.strip("_").replace("_", " ")
 
 

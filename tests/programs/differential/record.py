@@ -38,7 +38,7 @@ class Attempt:
 class Record:
     """One exchange in one run."""
 
-    run: "Run"
+    run: Run
     name: str
     client: Client
     exchange: Exchange

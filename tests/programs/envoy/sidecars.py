@@ -53,7 +53,7 @@ class Sidecar:
             self.service, self.app_port, Connect={"SidecarService": sidecar}, **self._fields
         )
 
-    def start(self, proxy: str = "envoy", *flags: str) -> "Sidecar":
+    def start(self, proxy: str = "envoy", *flags: str) -> Sidecar:
         name, flags = f"{proxy}-for-{self.id}", (f"-sidecar-for={self.id}", *flags)
         if proxy == "envoy":
             self.envoy = connect_envoy(self.agent, name, *flags)

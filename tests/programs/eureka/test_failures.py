@@ -63,7 +63,7 @@ def lists_stay_complete(fleet: Fleet) -> Iterator[None]:
     def check(registry: Registry) -> bool:
         try:
             response = registry.send("GET", "apps/")
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
         if response.status >= 500:
             return False

@@ -96,7 +96,7 @@ class Process:
 class Sandbox(ExitStack):
     """A working directory, and the processes to kill at the end of a `with` block."""
 
-    active: ClassVar[list["Sandbox"]] = []
+    active: ClassVar[list[Sandbox]] = []
 
     def __init__(self, directory: Path) -> None:
         require_private_network()

@@ -3,15 +3,13 @@
 import os
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 
 # Generous, for busy machines. Set a shorter deadline while you work on a failing test.
 DEADLINE_SECONDS = float(os.environ.get("SUITE_DEADLINE_SECONDS", "90"))
 
 
-def eventually(
+def eventually[T](
     condition: Callable[[], T], what: str = "the condition", timeout: float = DEADLINE_SECONDS
 ) -> T:
     """Calls `condition` until it returns a true value, and returns that value.

@@ -61,7 +61,7 @@ class Kubelet:
             try:
                 self._provision_volumes()
                 self._follow_pods()
-            except (KubernetesError, OSError):
+            except KubernetesError, OSError:
                 traceback.print_exc()
 
     def _provision_volumes(self) -> None:

@@ -67,7 +67,7 @@ class Release:
     def wait_for_rollout(self) -> None:
         self._wait("rollout", "status", "statefulsets,daemonsets,deployments")
 
-    def connect(self, service: str = "tribune") -> "Connection":
+    def connect(self, service: str = "tribune") -> Connection:
         ca = self.secret("tribune-server-tls", "ca.crt")
         return Connection(self.address(service), ca, self.secret("tribune-tokens", "management"))
 

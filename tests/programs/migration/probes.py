@@ -139,7 +139,7 @@ class Watch:
         while not self._done.wait(0.1):
             try:
                 self._read_next()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 continue
 
     def _read_next(self) -> None:

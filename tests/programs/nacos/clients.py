@@ -13,7 +13,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from servers import SERVERS, nacos_addresses, server_directory
 
@@ -28,7 +28,6 @@ DEFAULT_GROUP = "DEFAULT_GROUP"
 JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m")
 SUITE = Path(__file__).resolve().parent
 
-T = TypeVar("T")
 
 
 class ClientError(Exception):
@@ -73,7 +72,7 @@ class Instance:
 
 
 @dataclass(frozen=True)
-class Watch(Generic[T]):
+class Watch[T]:
     """What a subscriber or a listener has been told."""
 
     process: Process
@@ -101,7 +100,7 @@ class Driver:
 
     def connect(
         self, password: str, *, hosts: Iterable[str] = SERVERS, namespace: str = ""
-    ) -> "Client":
+    ) -> Client:
         client = Client(self)
         client.call(
             "connect", servers=nacos_addresses(hosts), namespace=namespace, password=password
@@ -178,7 +177,7 @@ class Client:
     def listen(self, data_id: str, group: str = DEFAULT_GROUP) -> Watch[str | None]:
         return self._watch("listen", _content, dataId=data_id, group=group)
 
-    def _watch(self, name: str, decode: Callable[[Any], T], **arguments: Any) -> Watch[T]:
+    def _watch[T](self, name: str, decode: Callable[[Any], T], **arguments: Any) -> Watch[T]:
         watch = uuid.uuid4().hex
         self.call(name, watch=watch, **arguments)
         return Watch(

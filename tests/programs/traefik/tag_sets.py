@@ -115,7 +115,7 @@ def send(tag_set: TagSet, request: Request, proxy: str) -> str:
             connection.request(method, target, b"body" if method == "POST" else None, sent)
             response = connection.getresponse()
             body = response.read()
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return "no connection"
     if response.status in (500, 502) or (response.status == 503 and b"certificate" in body):
         return "bad instance"

@@ -30,7 +30,7 @@ class Http2Connection:
     def __init__(
         self,
         wire: Wire,
-        on_stream: Callable[["Http2Channel"], None] | None = None,
+        on_stream: Callable[[Http2Channel], None] | None = None,
         streams_max: int | None = None,
         own_window_bytes: int = WINDOW_BYTES,
     ) -> None:
@@ -69,7 +69,7 @@ class Http2Connection:
             kind, flags, block = _CONTINUATION, 0, block[_FRAME_BYTES:]
         self.send(kind, flags | _END_HEADERS, stream_id, block)
 
-    async def open(self, stream: "Http2Channel") -> None:
+    async def open(self, stream: Http2Channel) -> None:
         """Gives the stream its id, as soon as the proxy's settings allow one more."""
         await self.signal.until(
             lambda: len(self.streams) < self._peer_streams_max or not self.is_usable

@@ -41,7 +41,7 @@ class Signal:
 class Wire(asyncio.Protocol):
     """Unlike asyncio's streams, it keeps what arrived before a reset."""
 
-    def __init__(self, on_connect: Callable[["Wire"], None] | None = None) -> None:
+    def __init__(self, on_connect: Callable[[Wire], None] | None = None) -> None:
         self.has_ended = False
         self._on_connect = on_connect
         self._is_lost = False
