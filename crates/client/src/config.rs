@@ -59,8 +59,7 @@ impl Token {
     /// Returns the secret as the value of an HTTP header.
     pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
         let reason = "the token contains a line break or another control character";
-        self.0
-            .parse()
+        hyper::header::HeaderValue::from_bytes(self.0.as_bytes())
             .map_err(|_| Error::Invalid(reason.to_owned()))
     }
 }

@@ -160,7 +160,7 @@ async fn serve(stream: Box<dyn Stream>, handler: Handler) {
             let answer = handler(request).await;
             let mut response = Response::builder().status(answer.status);
             for (name, value) in answer.headers {
-                response = response.header(name, value);
+                response = response.header(name, value.as_bytes());
             }
             Ok::<_, Infallible>(response.body(Full::new(answer.body)).unwrap())
         }

@@ -2,6 +2,7 @@
 
 import zipfile
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,11 @@ def driver(sandbox: Sandbox) -> Driver:
     return Driver(sandbox, "java-2")
 
 
+def copy_of(instance: Instance) -> Instance:
+    marks = {"tribune.preloaded": "true", "preserved.heart.beat.timeout": "30000"}
+    return replace(instance, metadata={**instance.metadata, **marks})
+
+
 def test_one_preload_copies_the_chosen_namespaces_and_groups(
     servers: Servers, driver: Driver
 ) -> None:
@@ -39,7 +45,7 @@ def test_one_preload_copies_the_chosen_namespaces_and_groups(
 
     servers.run(*PRELOAD, "-namespace-id=dev", "-group=payments", "-once")
     consumer = driver.connect(servers.password, namespace="dev")
-    consumer.wait_for_instances("billing", [instance], group="payments")
+    consumer.wait_for_instances("billing", [copy_of(instance)], group="payments")
     services = servers.api().get("/v1/catalog/services")
     assert [name for name in services if "billing" in name] == ["dev--payments--billing"]
 
@@ -50,10 +56,10 @@ def test_a_consumer_sees_its_providers_throughout_a_move(servers: Servers, drive
     old_moving.register("orders", moving)
     preload = servers.sandbox.start("preload", tribune_binary(), *PRELOAD, env=servers.env())
     watch = driver.connect(servers.password).subscribe("orders")
-    watch.wait_for([moving])
+    watch.wait_for([copy_of(moving)])
     earlier_events = len(watch.events())
     old_staying.register("orders", staying)
-    watch.wait_for([moving, staying])
+    watch.wait_for([copy_of(moving), copy_of(staying)])
 
     driver.connect(servers.password).register("orders", moving)
     old_moving.deregister("orders", moving)
@@ -63,7 +69,8 @@ def test_a_consumer_sees_its_providers_throughout_a_move(servers: Servers, drive
     assert preload.is_running()
     preload.stop()
     assert servers.catalog_addresses("orders") == [moving.ip]
-    assert all(seen.count(moving) == 1 for seen in watch.events()[earlier_events:])
+    for seen in watch.events()[earlier_events:]:
+        assert [instance.ip for instance in seen].count(moving.ip) == 1
 
 
 def test_a_preload_without_permission_fails(servers: Servers, driver: Driver) -> None:

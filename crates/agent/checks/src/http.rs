@@ -273,13 +273,16 @@ fn build_request(
     let headers = request.headers_mut();
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
     headers.insert(header::ACCEPT, HeaderValue::from_static(ACCEPT));
-    let host =
-        HeaderValue::from_str(target.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
+    let host = HeaderValue::from_bytes(target.authority.as_str().as_bytes())
+        .map_err(|_| RequestError::InvalidHost)?;
     headers.insert(header::HOST, host);
     if let Some(user) = &target.user {
         let credentials: Vec<u8> = percent_decode_str(user).collect();
         let basic = format!("Basic {}", STANDARD.encode(credentials));
-        headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic)?);
+        headers.insert(
+            header::AUTHORIZATION,
+            HeaderValue::from_bytes(basic.as_bytes())?,
+        );
     }
     for (name, values) in &probe.headers {
         let invalid = || RequestError::InvalidHeaderName(name.to_string());
@@ -289,7 +292,7 @@ fn build_request(
         }
         headers.remove(&name);
         for value in values {
-            let value = HeaderValue::from_str(value)?;
+            let value = HeaderValue::from_bytes(value.as_bytes())?;
             headers.append(name.clone(), value);
         }
     }

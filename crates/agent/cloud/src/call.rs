@@ -173,7 +173,7 @@ impl Call {
             .uri(&self.url)
             .extension(route);
         for header in &self.headers {
-            request = request.header(&header.name, &header.value);
+            request = request.header(&header.name, header.value.as_bytes());
         }
         let request = request.body(Bytes::from(self.body.clone()))?;
         let time_max = self.time_max.unwrap_or(LIMITS.time);

@@ -34,7 +34,7 @@ pub fn service_id(key: &InstanceKey) -> ServiceId {
 
 pub fn to_registration(mut info: InstanceInfo) -> Registration {
     let mut metadata = std::mem::take(&mut info.metadata);
-    // Like Spring's clients, others use the secure port if there is one.
+    // The catalog has one port. Prefer the secure one, as Spring's clients do.
     let is_secure = info.secure_port.is_enabled;
     let port = if is_secure {
         info.secure_port
@@ -52,7 +52,7 @@ pub fn to_registration(mut info: InstanceInfo) -> Registration {
         }
         status => Some(format!("The instance has the status {}", status.name())),
     };
-    let lease = Duration::from_secs(info.lease_info.duration_in_secs.unsigned_abs());
+    let lease = Duration::from_secs(info.lease_info.duration_in_secs.unsigned_abs().into());
     Registration {
         id: service_id(&info.key()),
         service: service_name(&info.app),
@@ -72,7 +72,7 @@ pub fn to_registration(mut info: InstanceInfo) -> Registration {
 }
 
 /// Returns what a client has registered, or `None` if the rows are not those of a Eureka client.
-pub fn registered(service: &ServiceRow, check: &CheckRow) -> Option<InstanceInfo> {
+pub fn own_info(service: &ServiceRow, check: &CheckRow) -> Option<InstanceInfo> {
     let record: Record = decode_record(check)?;
     let mut info = record.eureka;
     // Access control knows only the name in the row, so the record cannot claim another one.
@@ -87,9 +87,9 @@ pub fn registered(service: &ServiceRow, check: &CheckRow) -> Option<InstanceInfo
 }
 
 /// Returns any instance of the catalog as Eureka's clients see it.
-pub fn listed(instance: &Instance) -> InstanceInfo {
-    let own = listing::own_check(instance).and_then(|check| registered(&instance.service, check));
-    let mut info = own.unwrap_or_else(|| invented(instance));
+pub fn info_for_clients(instance: &Instance) -> InstanceInfo {
+    let own = listing::own_check(instance).and_then(|check| own_info(&instance.service, check));
+    let mut info = own.unwrap_or_else(|| foreign_info(instance));
     if info.status == Status::Up {
         info.status = match Health::of(instance) {
             Health::Healthy => Status::Up,
@@ -101,15 +101,16 @@ pub fn listed(instance: &Instance) -> InstanceInfo {
 }
 
 /// Describes an instance that has registered through another protocol.
-fn invented(instance: &Instance) -> InstanceInfo {
+fn foreign_info(instance: &Instance) -> InstanceInfo {
     let service = &instance.service;
     let metadata = listing::metadata(service);
     let is_secure = metadata.get(SECURE_KEY).is_some_and(|flag| flag == "true");
     let number = listing::port(service);
+    // Either id begins with its protocol, so it differs from those that Eureka's clients choose.
     let instance_id = if agentless::is_node(&service.node) {
         service.id.to_string()
     } else {
-        format!("{}:{}", instance.node.node, service.id)
+        format!("consul:{}:{}", instance.node.node, service.id)
     };
     let address = listing::address(instance);
     InstanceInfo {

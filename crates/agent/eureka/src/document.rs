@@ -99,7 +99,7 @@ impl ListedInstance {
     pub fn info(&self) -> InstanceInfo {
         InstanceInfo {
             action_type: self.action,
-            ..catalog::listed(&self.row)
+            ..catalog::info_for_clients(&self.row)
         }
     }
 }
@@ -111,6 +111,11 @@ impl Serialize for ListedInstance {
 }
 
 impl Document {
+    /// True for a list without any instance.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Document::Applications(list) if list.applications.is_empty())
+    }
+
     pub fn encode(&self, format: Format) -> Vec<u8> {
         match format {
             Format::Json => serde_json::to_vec(self).unwrap_or_default(),

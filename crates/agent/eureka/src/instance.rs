@@ -22,7 +22,8 @@ pub struct InstanceKey {
     pub id: String,
 }
 
-/// The fields have Eureka's names. All times are in milliseconds since 1970.
+/// The fields have Eureka's names. All times are in milliseconds since 1970. Each number that a
+/// client can set must fit its type in Java, or Java's clients could not decode the list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct InstanceInfo {
@@ -75,7 +76,7 @@ pub struct InstanceInfo {
     pub last_updated_timestamp: u64,
     /// When the client last changed its own description. The newer description wins.
     #[serde(deserialize_with = "lenient::parsed", serialize_with = "quoted")]
-    pub last_dirty_timestamp: u64,
+    pub last_dirty_timestamp: i64,
     #[serde(skip_deserializing)]
     pub action_type: Action,
 }
@@ -129,6 +130,13 @@ impl InstanceInfo {
             app: self.app.clone(),
             id: id.clone(),
         }
+    }
+
+    /// Returns the names by which clients find this instance, apart from `app`.
+    pub fn virtual_addresses(&self) -> impl Iterator<Item = &str> {
+        let lists = self.vip_address.iter().chain(&self.secure_vip_address);
+        let names = lists.flat_map(|list| list.split(',')).map(str::trim);
+        names.filter(|name| !name.is_empty())
     }
 }
 
@@ -273,6 +281,11 @@ impl DataCenterInfo {
         }
     }
 
+    /// Returns false if Java's clients could not decode a list that has this data center in it.
+    pub fn has_known_name(&self) -> bool {
+        ["MyOwn", AMAZON, "Netflix"].contains(&self.name.as_str())
+    }
+
     /// Replaces the class with one that every client has. Java's clients load the class that an
     /// answer names, so one application must not choose it for the others.
     pub fn use_known_class(&mut self) {
@@ -288,9 +301,9 @@ impl DataCenterInfo {
 #[serde(default, rename_all = "camelCase")]
 pub struct LeaseInfo {
     #[serde(deserialize_with = "lenient::parsed")]
-    pub renewal_interval_in_secs: i64,
+    pub renewal_interval_in_secs: i32,
     #[serde(deserialize_with = "lenient::parsed")]
-    pub duration_in_secs: i64,
+    pub duration_in_secs: i32,
     #[serde(deserialize_with = "lenient::parsed")]
     pub registration_timestamp: u64,
     /// Only the leader knows of renewals, so this stays the time of the last change.

@@ -21,7 +21,7 @@ const DELTA_TIME: Duration = Duration::from_secs(180);
 /// With more changes than this, a delta saves little, and clients fetch everything instead.
 const CHANGES_MAX: usize = 20_000;
 /// Precedes the hash of a delta, so that it fits no list, and the client fetches everything.
-const UNFIT_HASH_PREFIX: &str = "FETCH_ALL_";
+const FETCH_ALL_PREFIX: &str = "FETCH_ALL_";
 /// The version of a list that is only a part of the whole.
 const NO_VERSION: &str = "-1";
 /// An estimate of the memory for one instance, with the rows that a client agent holds for it.
@@ -84,6 +84,7 @@ impl List {
             version: first.end.index,
         };
         list.apply(now, first);
+        // Clients get these instances from a full fetch, so they do not belong in a delta.
         list.changes = VecDeque::new();
         list
     }
@@ -95,7 +96,8 @@ impl List {
             self.replace_all(now, rows);
         }
         for change in &batch.changes {
-            let old_key = application(change.before.as_ref()).map(|row| catalog::listed(row).key());
+            let old_key =
+                application(change.before.as_ref()).map(|row| catalog::info_for_clients(row).key());
             let new_key = application(change.after.as_ref()).map(|row| self.put(now, row));
             if let Some(old_key) = old_key
                 && Some(&old_key) != new_key.as_ref()
@@ -127,7 +129,8 @@ impl List {
     /// Returns the answer to a read, or `None` if the application or instance does not exist.
     pub fn select(&self, selection: &Selection) -> Option<Document> {
         let has_name = |names: &str, wanted: &str| names.split(',').any(|name| name == wanted);
-        let instance = |entry: &Entry| Document::Instance(Box::new(catalog::listed(&entry.row)));
+        let instance =
+            |entry: &Entry| Document::Instance(Box::new(catalog::info_for_clients(&entry.row)));
         Some(match selection {
             Selection::All => self.applications(self.version.0.to_string(), |_| true),
             Selection::Delta => Document::Applications(self.delta()),
@@ -153,9 +156,9 @@ impl List {
 
     /// Returns a delta after which the client fetches everything. It still has the changes, because
     /// some clients never check the hash.
-    pub fn delta_with_unfit_hash(&self) -> Document {
+    pub fn fetch_all_delta(&self) -> Document {
         let mut delta = self.delta();
-        delta.hash.insert_str(0, UNFIT_HASH_PREFIX);
+        delta.hash.insert_str(0, FETCH_ALL_PREFIX);
         Document::Applications(delta)
     }
 
@@ -192,12 +195,12 @@ impl List {
 
     /// Stores an instance, and returns its key.
     fn put(&mut self, now: Instant, row: &Arc<Instance>) -> InstanceKey {
-        let info = catalog::listed(row);
+        let info = catalog::info_for_clients(row);
         let key = info.key();
         let action = match self.entries.get(&key) {
             None => Some(Action::Added),
             // Clients cannot see every change of a row, such as a new output of a check.
-            Some(old) if catalog::listed(&old.row) == info => None,
+            Some(old) if catalog::info_for_clients(&old.row) == info => None,
             Some(_) => Some(Action::Modified),
         };
         let entry = Entry {
@@ -240,7 +243,7 @@ impl List {
 }
 
 /// Returns the instance in a row of the feed, if Eureka's clients should see it.
-fn application(row: Option<&Row>) -> Option<&Arc<Instance>> {
+pub fn application(row: Option<&Row>) -> Option<&Arc<Instance>> {
     match row? {
         Row::Instance(instance) if listing::is_application(instance) => Some(instance),
         _ => None,
@@ -348,7 +351,10 @@ mod tests {
         let mut list = List::new(now, &snapshot(rows));
         assert_eq!(delta(&list), ["UP_1_"]);
         assert!(list.apply(now, &snapshot(vec![row("web", "b", 1)])));
-        assert_eq!(delta(&list), ["DELETED WEB n:a", "ADDED WEB n:b", "UP_1_"]);
+        assert_eq!(
+            delta(&list),
+            ["DELETED WEB consul:n:a", "ADDED WEB consul:n:b", "UP_1_"]
+        );
     }
 
     #[test]
@@ -357,7 +363,10 @@ mod tests {
         let mut list = List::new(now, &snapshot(vec![row("web", "a", 1)]));
         let rename = change(Some(row("web", "a", 1)), Some(row("api", "a", 1)));
         list.apply(now, &rename);
-        assert_eq!(delta(&list), ["ADDED API n:a", "DELETED WEB n:a", "UP_1_"]);
+        assert_eq!(
+            delta(&list),
+            ["ADDED API consul:n:a", "DELETED WEB consul:n:a", "UP_1_"]
+        );
     }
 
     #[test]
@@ -374,7 +383,7 @@ mod tests {
 
         list.apply(later + DELTA_TIME, &Batch::default());
         assert!(list.has_whole_history(later + DELTA_TIME));
-        assert_eq!(delta(&list), ["MODIFIED WEB n:a", "UP_1_"]);
+        assert_eq!(delta(&list), ["MODIFIED WEB consul:n:a", "UP_1_"]);
         list.apply(later + DELTA_TIME * 2, &Batch::default());
         assert_eq!(delta(&list), ["UP_1_"]);
     }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hyper::StatusCode;
 use tribune_cluster::ClusterError;
+use tribune_cluster::shared_answer::Rows;
 use tribune_http_api::HttpError;
 use tribune_http_server::Reply;
 use tribune_http_server::reply::gzip;
@@ -22,7 +23,7 @@ use tribune_state::query::TypedQuery;
 use tribune_state::{Body, Caller, Query};
 
 use crate::document::{Document, Encoding};
-use crate::list::{List, Selection};
+use crate::list::{List, Selection, application};
 
 /// The list of a token is dropped after this time without a request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
@@ -34,11 +35,14 @@ const LIST_BYTES_MIN: usize = 128 << 10;
 const BATCHES_MAX: usize = 16;
 /// One delta in this many makes the client fetch everything. That repairs the list of a client that
 /// has missed changes, and cannot tell from the hash.
-const FULL_FETCH_ODDS: u32 = 20;
-/// After a list of this many instances is encoded, it is not updated for `PAUSE_FACTOR` times as
-/// long as that has taken. A large catalog that keeps changing then cannot occupy a processor.
+const FETCH_ALL_ODDS: u32 = 20;
+/// After a list with at least this many instances is encoded, its updates pause for `PAUSE_FACTOR`
+/// times the encoding time. So a large catalog that keeps changing cannot occupy a processor.
 const LARGE_LIST_INSTANCES: usize = 1000;
 const PAUSE_FACTOR: u32 = 5;
+/// When a list could not be updated for this long, its deltas fail. Clients then keep their
+/// instances, and try their next address.
+const OUTAGE_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Lists {
@@ -61,10 +65,18 @@ struct Slot {
 struct FollowedList {
     list: List,
     position: Position,
-    /// Requests that arrive before this time are answered without an update. It is normally the
-    /// start of the last update, and later after one that has failed or has cost much.
-    no_update_until: Instant,
+    /// Requests that have arrived before this time share the result of the last update.
+    checked_at: Instant,
+    /// The end of the pause after the encoding of a large list.
+    paused_until: Instant,
+    /// Set while updates fail.
+    outage: Option<Outage>,
     bodies: HashMap<(SharedAnswer, Encoding), Bytes>,
+}
+
+struct Outage {
+    since: Instant,
+    error: ClusterError,
 }
 
 /// The answers that many clients ask for, and that are therefore encoded only once.
@@ -72,7 +84,7 @@ struct FollowedList {
 enum SharedAnswer {
     All,
     Delta,
-    DeltaWithUnfitHash,
+    FetchAllDelta,
 }
 
 impl Lists {
@@ -111,14 +123,22 @@ impl Lists {
             let is_in_use = Arc::strong_count(&used.slot) > 1;
             is_in_use || (used.bytes() > 0 && now < used.used_at + IDLE_TIME_MAX)
         });
-        let total_bytes: usize = by_token.values().map(UsedSlot::bytes).sum();
-        if total_bytes > LISTS_BYTES_MAX
-            && let Some(oldest) = by_token.values().map(|used| used.used_at).min()
+        let mut total_bytes: usize = by_token.values().map(UsedSlot::bytes).sum();
+        while total_bytes > LISTS_BYTES_MAX
+            && let Some(token) = least_recently_used(&by_token, caller)
+            && let Some(dropped) = by_token.remove(&token)
         {
-            by_token.retain(|token, used| used.used_at > oldest || token == caller);
+            total_bytes = total_bytes.saturating_sub(dropped.bytes());
         }
         slot
     }
+}
+
+/// Returns the token whose list has been idle for longest, apart from `kept`.
+fn least_recently_used(by_token: &HashMap<Caller, UsedSlot>, kept: &Caller) -> Option<Caller> {
+    let others = by_token.iter().filter(|(token, _)| *token != kept);
+    let (token, _) = others.min_by_key(|(_, used)| used.used_at)?;
+    Some(token.clone())
 }
 
 impl UsedSlot {
@@ -130,33 +150,39 @@ impl UsedSlot {
 impl FollowedList {
     async fn fetch(client: &Client) -> Result<FollowedList, HttpError> {
         let now = Instant::now();
-        let has_rows = |batch: &Batch| batch.rows().next().is_some();
+        let has_rows = |batch: &Batch| batch.rows().any(|row| application(Some(row)).is_some());
         let first = reads::current_or_nonempty(client, || changes_after(None), has_rows).await?;
         require_discovery(client).await?;
         Ok(FollowedList {
             list: List::new(now, &first),
             position: first.end,
-            no_update_until: now,
+            checked_at: now,
+            paused_until: now,
+            outage: None,
             bodies: HashMap::new(),
         })
     }
 
-    /// Applies the newest changes. Without a leader, the list stays as it is.
+    /// Applies the newest changes. If they cannot be read, the list stays as it is.
     ///
     /// # Errors
     /// If the token may not read the list any more.
     async fn update(&mut self, client: &Client, arrived_at: Instant) -> Result<(), HttpError> {
-        if arrived_at < self.no_update_until || !reads::has_leader(&client.api) {
+        if arrived_at < self.checked_at.max(self.paused_until) {
             return Ok(());
         }
         let now = Instant::now();
         for _ in 0..BATCHES_MAX {
-            let batch = match reads::from_leader(client, changes_after(Some(self.position))).await {
+            let batch = match self.next_batch(client).await {
                 Ok(batch) => batch,
                 Err(ClusterError::Denied(denial)) => return Err(denial.into()),
-                Err(_) => {
+                Err(error) => {
+                    let need = Resource::Node.read(agentless::NODE);
+                    reads::require_without_leader(client, need).await?;
+                    let since = self.outage.as_ref().map_or(now, |outage| outage.since);
+                    self.outage = Some(Outage { since, error });
                     // The requests that have waited for this one must not wait as long again.
-                    self.no_update_until = Instant::now();
+                    self.checked_at = Instant::now();
                     return Ok(());
                 }
             };
@@ -177,7 +203,32 @@ impl FollowedList {
                 break;
             }
         }
-        self.no_update_until = now;
+        self.checked_at = now;
+        self.outage = None;
+        Ok(())
+    }
+
+    async fn next_batch(&self, client: &Client) -> Result<Rows<Batch>, ClusterError> {
+        if !reads::has_leader(&client.api) {
+            return Err(ClusterError::NoLeader);
+        }
+        reads::from_leader(client, changes_after(Some(self.position))).await
+    }
+
+    /// During an outage, refuses the answers that would mislead a client: that nothing exists, or
+    /// that nothing has changed for a long time.
+    fn refuse_if_misleading(&self, selection: &Selection) -> Result<(), HttpError> {
+        let Some(outage) = &self.outage else {
+            return Ok(());
+        };
+        let is_misleading = match selection {
+            Selection::Delta => outage.since.elapsed() >= OUTAGE_TIME_MAX,
+            Selection::All => self.list.instance_count() == 0,
+            part => self.list.select(part).is_none_or(|found| found.is_empty()),
+        };
+        if is_misleading {
+            return Err(outage.error.clone().into());
+        }
         Ok(())
     }
 
@@ -187,11 +238,10 @@ impl FollowedList {
         selection: &Selection,
         encoding: Encoding,
     ) -> Result<Bytes, HttpError> {
+        self.refuse_if_misleading(selection)?;
         let shared = match selection {
             Selection::All => Some(SharedAnswer::All),
-            Selection::Delta if self.must_force_full_fetch() => {
-                Some(SharedAnswer::DeltaWithUnfitHash)
-            }
+            Selection::Delta if self.must_fetch_all() => Some(SharedAnswer::FetchAllDelta),
             Selection::Delta => Some(SharedAnswer::Delta),
             _ => None,
         };
@@ -199,7 +249,7 @@ impl FollowedList {
             return Ok(body.clone());
         }
         let document = match shared {
-            Some(SharedAnswer::DeltaWithUnfitHash) => self.list.delta_with_unfit_hash(),
+            Some(SharedAnswer::FetchAllDelta) => self.list.fetch_all_delta(),
             _ => self.list.select(selection).ok_or_else(not_found)?,
         };
 
@@ -208,14 +258,14 @@ impl FollowedList {
         if let Some(shared) = shared {
             self.bodies.insert((shared, encoding), body.clone());
             if self.list.instance_count() >= LARGE_LIST_INSTANCES {
-                self.no_update_until = Instant::now() + took * PAUSE_FACTOR;
+                self.paused_until = Instant::now() + took * PAUSE_FACTOR;
             }
         }
         Ok(body)
     }
 
-    fn must_force_full_fetch(&self) -> bool {
-        let is_drawn = getrandom::u32().is_ok_and(|number| number % FULL_FETCH_ODDS == 0);
+    fn must_fetch_all(&self) -> bool {
+        let is_drawn = getrandom::u32().is_ok_and(|number| number % FETCH_ALL_ODDS == 0);
         is_drawn || !self.list.has_whole_history(Instant::now())
     }
 

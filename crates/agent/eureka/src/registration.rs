@@ -1,12 +1,13 @@
 //! Eureka's rules for registrations, heartbeats and status overrides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use tribune_base::clock::wall_ms;
 use tribune_http_api::HttpError;
-use tribune_registry::Client;
-use tribune_registry::instances::{self, Change, StoredInstance};
+use tribune_registry::instances::{self, Change, Decide, StoredInstance};
+use tribune_registry::{Client, reads};
+use tribune_state::acl::Resource;
 
 use crate::catalog;
 use crate::instance::{InstanceInfo, InstanceKey, LeaseInfo, Status};
@@ -27,20 +28,27 @@ pub struct StatusEdit {
     /// The status that the instance has afterwards.
     pub status: Status,
     /// The client's `lastDirtyTimestamp`, or 0 if it has sent none.
-    pub dirty_ms: u64,
+    pub dirty_ms: i64,
 }
 
 pub async fn register(client: &Client, sent: &InstanceInfo) -> Result<(), HttpError> {
+    // Clients look services up by these names, so they need the same permission as `app`.
+    let names: BTreeSet<_> = sent
+        .virtual_addresses()
+        .map(catalog::service_name)
+        .collect();
+    for name in names {
+        reads::require(client, Resource::Service.write(&name)).await?;
+    }
     let decide = |stored: Option<&StoredInstance>| {
         let old = stored.and_then(info_of);
         Ok(write(after_registration(old, sent.clone(), wall_ms())))
     };
-    instances::update(client, &catalog::service_id(&sent.key()), &decide).await?;
-    Ok(())
+    update(client, &sent.key(), &decide).await
 }
 
 /// Renews a lease. The error 404 makes the client register again.
-pub async fn renew(client: &Client, key: &InstanceKey, dirty_ms: u64) -> Result<(), HttpError> {
+pub async fn renew(client: &Client, key: &InstanceKey, dirty_ms: i64) -> Result<(), HttpError> {
     let id = catalog::service_id(key);
     let service = catalog::service_name(&key.app);
     let missing = instances::renew(client, &service, vec![id.clone()]).await?;
@@ -49,6 +57,7 @@ pub async fn renew(client: &Client, key: &InstanceKey, dirty_ms: u64) -> Result<
     }
     let stored = instances::find(client, &id).await?;
     let info = stored.as_ref().and_then(info_of).ok_or_else(not_found)?;
+    // Removing an override leaves the status `Unknown`, until the client reports its own again.
     if info.status == Status::Unknown || dirty_ms > info.last_dirty_timestamp {
         let message = "the instance is out of date: register it again";
         return Err(HttpError::new(StatusCode::NOT_FOUND, message));
@@ -61,8 +70,7 @@ pub async fn cancel(client: &Client, key: &InstanceKey) -> Result<(), HttpError>
         Some(_) => Ok(Change::Remove),
         None => Err(not_found()),
     };
-    instances::update(client, &catalog::service_id(key), &decide).await?;
-    Ok(())
+    update(client, key, &decide).await
 }
 
 pub async fn edit(client: &Client, key: &InstanceKey, edit: &Edit) -> Result<(), HttpError> {
@@ -70,8 +78,12 @@ pub async fn edit(client: &Client, key: &InstanceKey, edit: &Edit) -> Result<(),
         let old = stored.and_then(info_of).ok_or_else(not_found)?;
         Ok(write(after_edit(old, edit, wall_ms())))
     };
-    instances::update(client, &catalog::service_id(key), &decide).await?;
-    Ok(())
+    update(client, key, &decide).await
+}
+
+async fn update(client: &Client, key: &InstanceKey, decide: &Decide<'_>) -> Result<(), HttpError> {
+    let service = catalog::service_name(&key.app);
+    instances::update(client, &service, &catalog::service_id(key), decide).await
 }
 
 fn not_found() -> HttpError {
@@ -79,7 +91,7 @@ fn not_found() -> HttpError {
 }
 
 fn info_of(stored: &StoredInstance) -> Option<InstanceInfo> {
-    catalog::registered(&stored.service, &stored.check)
+    catalog::own_info(&stored.service, &stored.check)
 }
 
 fn write(info: InstanceInfo) -> Change {
@@ -93,7 +105,7 @@ fn after_registration(
     now_ms: u64,
 ) -> InstanceInfo {
     if sent.last_dirty_timestamp == 0 {
-        sent.last_dirty_timestamp = now_ms;
+        sent.last_dirty_timestamp = now_ms.cast_signed();
     }
     let mut new = match &old {
         // The registration was delayed, and a newer one has overtaken it.
@@ -108,7 +120,7 @@ fn after_registration(
     new.status = status_after_registration(&new, old.as_ref().map(|old| old.status));
 
     let defaults = LeaseInfo::default();
-    let positive_or = |seconds: i64, default| if seconds > 0 { seconds } else { default };
+    let positive_or = |seconds: i32, default| if seconds > 0 { seconds } else { default };
     let sent_lease = new.lease_info;
     new.lease_info = LeaseInfo {
         renewal_interval_in_secs: positive_or(
@@ -123,18 +135,17 @@ fn after_registration(
     stamped(new, now_ms)
 }
 
-/// Decides between the status that a client reports, an override, and the status so far.
+/// Applies Eureka's rules for the status, in this order:
+///
+/// 1. If the client reports `DOWN`, `STARTING` or `UNKNOWN`, that is the status.
+/// 2. Otherwise, an override is the status.
+/// 3. Otherwise, an earlier `UP` or `OUT_OF_SERVICE` stays, so only an operator can switch between
+///    those two.
 fn status_after_registration(new: &InstanceInfo, old_status: Option<Status>) -> Status {
-    let is_running = |status| matches!(status, Status::Up | Status::OutOfService);
-    if !is_running(new.status) {
-        return new.status;
-    }
-    if new.overridden_status != Status::Unknown {
-        return new.overridden_status;
-    }
-    // Only an override takes a running instance out of service, or back in.
-    match old_status {
-        Some(old_status) if is_running(old_status) => old_status,
+    match (new.status, new.overridden_status, old_status) {
+        (Status::Down | Status::Starting | Status::Unknown, _, _) => new.status,
+        (_, overridden, _) if overridden != Status::Unknown => overridden,
+        (_, _, Some(old @ (Status::Up | Status::OutOfService))) => old,
         _ => new.status,
     }
 }
@@ -175,7 +186,7 @@ fn stamped(mut info: InstanceInfo, now_ms: u64) -> InstanceInfo {
 mod tests {
     use super::*;
 
-    fn register(old: Option<InstanceInfo>, status: Status, dirty_ms: u64) -> InstanceInfo {
+    fn register(old: Option<InstanceInfo>, status: Status, dirty_ms: i64) -> InstanceInfo {
         let sent = InstanceInfo {
             status,
             last_dirty_timestamp: dirty_ms,

@@ -30,7 +30,7 @@ pub enum Call {
 pub enum InstanceCall {
     /// A heartbeat, with the client's `lastDirtyTimestamp`, or 0 if it has sent none.
     Renew {
-        dirty_ms: u64,
+        dirty_ms: i64,
     },
     Cancel,
     Edit(Edit),
@@ -175,7 +175,7 @@ fn status_edit(value: &str, params: &Params) -> Result<StatusEdit, HttpError> {
     })
 }
 
-fn dirty_ms(params: &Params) -> Result<u64, HttpError> {
+fn dirty_ms(params: &Params) -> Result<i64, HttpError> {
     match params.get("lastDirtyTimestamp") {
         "" => Ok(0),
         text => text
@@ -214,8 +214,7 @@ fn registration(app: &str, body: &[u8]) -> Result<InstanceInfo, HttpError> {
     if center.name.is_empty() {
         return Err(HttpError::bad("Missing dataCenterInfo Name"));
     }
-    // Java's clients could not decode any list that has another name in it.
-    if !["MyOwn", "Amazon", "Netflix"].contains(&center.name.as_str()) {
+    if !center.has_known_name() {
         let message = "the name of dataCenterInfo must be MyOwn, Amazon or Netflix";
         return Err(HttpError::bad(message));
     }
@@ -274,6 +273,17 @@ mod tests {
         assert_eq!(info.last_dirty_timestamp, 7);
         assert_eq!(json!(info.metadata), json!({ "management.port": "9090" }));
         assert_eq!(info.data_center_info, Some(DataCenterInfo::own()));
+    }
+
+    #[test]
+    fn a_number_that_java_cannot_decode_is_refused() {
+        for fields in [
+            json!({ "leaseInfo": { "durationInSecs": 9_999_999_999_u64 } }),
+            json!({ "lastDirtyTimestamp": u64::MAX }),
+        ] {
+            let body = json!({ "instance": fields }).to_string();
+            assert!(decode_body(body.as_bytes()).is_err());
+        }
     }
 
     #[test]

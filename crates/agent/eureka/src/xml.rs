@@ -1,7 +1,8 @@
 //! Reads and writes Eureka's XML, which has the same fields as its JSON.
 //!
 //! A key of the metadata becomes the name of an element. A character that cannot be part of such a
-//! name is escaped as `_.` and four hexadecimal digits, `$` as `_-`, and `_` as `__`.
+//! name is escaped as `_.` and four hexadecimal digits, and `$` as `_-`. An underscore that
+//! could be taken for an escape is doubled.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
@@ -11,8 +12,8 @@ use serde_json::{Map, Value as Json};
 use crate::document::{Application, Applications, Document};
 use crate::instance::{DataCenterInfo, InstanceInfo, LeaseInfo, Port};
 
-/// Limits the elements of a registration, and thereby their nesting, which the parser follows by
-/// recursion. A usual registration has about forty.
+/// Limits the opening and closing tags of a registration, and thereby their nesting, which the
+/// parser follows by recursion. A usual registration has about eighty.
 const TAGS_MAX: usize = 1024;
 /// The deepest element is a key in `instance/dataCenterInfo/metadata`.
 const DEPTH_MAX: usize = 4;

@@ -149,6 +149,7 @@ async fn commit(
     notes: &AuditNotes,
 ) -> Result<Reply, HttpError> {
     let caller = write.caller.clone();
+    tribune_operations::agentless::authorize_transaction(api, &caller, &ops).await?;
     // The operations are needed again only to explain a denial by ACLs.
     let ops_for_denial = if api.config.security.acl_enabled {
         ops.clone()

@@ -36,6 +36,22 @@ impl Params {
         }
     }
 
+    /// Parses a query string or a form without dropping or altering anything, unlike `parse`, which
+    /// follows Go. Returns `None` if an escape is malformed, or if the text is not UTF-8.
+    pub fn parse_exactly(form: &[u8]) -> Option<Params> {
+        let decode = |text: &str| {
+            let bytes = decode_percent(text.replace('+', " ").as_bytes())?.into_owned();
+            String::from_utf8(bytes).ok()
+        };
+        let mut params = Params::default();
+        let pairs = str::from_utf8(form).ok()?.split('&');
+        for pair in pairs.filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            params.pairs.push((decode(name)?, decode(value)?));
+        }
+        Some(params)
+    }
+
     /// Adds a parameter at the end.
     pub fn push(&mut self, name: &str, value: String) {
         self.pairs.push((name.to_owned(), value));

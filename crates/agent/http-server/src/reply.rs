@@ -199,7 +199,7 @@ impl Reply {
     /// Adds a header, unless `value` is invalid in a header.
     #[must_use]
     pub fn with_text(mut self, name: HeaderName, value: &str) -> Reply {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             self.headers.insert(name, value);
         }
         self

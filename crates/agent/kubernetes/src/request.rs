@@ -120,7 +120,7 @@ fn build(
         request = request.header(AUTHORIZATION, &login.authorization);
     }
     for (name, value) in headers {
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     Ok(request.body(Full::default())?)
 }

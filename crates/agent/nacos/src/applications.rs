@@ -9,7 +9,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tribune_api::push::ApplicationStatus;
 use tribune_cluster::Signal;
+use tribune_cluster::causes::cause_in;
 use tribune_http_api::ApiHandle;
+use tribune_reporting::{Activity, Part, TokenUse};
 
 /// How often the report is compared with the one that the leader has.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,52 +26,50 @@ pub const NAME_CHARS_MAX: usize = 128;
 
 /// The listeners that share a row of the report.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Group {
+struct Row {
     is_current: bool,
     key: String,
     name: String,
 }
 
-/// Counts the listeners of each group, by their addresses.
-type Counts = BTreeMap<Arc<Group>, BTreeMap<IpAddr, u32>>;
+/// Counts the listeners of each row, by their addresses.
+type Counts = BTreeMap<Arc<Row>, BTreeMap<IpAddr, u32>>;
 
 #[derive(Clone, Default)]
 pub struct Applications(Arc<Mutex<Counts>>);
 
-/// Keeps one listener in the report, until it is dropped.
-pub struct Listing {
+/// One listener in the report. It counts from the first call of `show` until it is dropped.
+pub struct ReportEntry {
     applications: Applications,
-    group: Arc<Group>,
+    row: Arc<Row>,
     address: IpAddr,
+    is_shown: bool,
 }
 
 impl Applications {
-    pub fn add(&self, key: String, name: &str, address: IpAddr, is_current: bool) -> Listing {
-        let name = name.chars().take(NAME_CHARS_MAX).collect();
-        let mut counts = self.counts();
-        let entry = counts.entry(Arc::new(Group {
-            is_current,
+    pub fn entry(&self, key: String, name: &str, address: IpAddr) -> ReportEntry {
+        let row = Row {
+            is_current: false,
             key,
-            name,
-        }));
-        let group = entry.key().clone();
-        *entry.or_default().entry(address).or_default() += 1;
-        Listing {
+            name: name.chars().take(NAME_CHARS_MAX).collect(),
+        };
+        ReportEntry {
             applications: self.clone(),
-            group,
+            row: Arc::new(row),
             address,
+            is_shown: false,
         }
     }
 
     fn report(&self, node: &str) -> Vec<ApplicationStatus> {
         let counts = self.counts();
-        let statuses = counts.iter().map(|(group, by_address)| {
+        let statuses = counts.iter().map(|(row, by_address)| {
             let addresses = by_address.keys().take(ADDRESSES_MAX);
             ApplicationStatus {
                 node: node.to_owned(),
-                key: group.key.clone(),
-                name: group.name.clone(),
-                current: group.is_current,
+                key: row.key.clone(),
+                name: row.name.clone(),
+                current: row.is_current,
                 instances: by_address.values().sum(),
                 addresses: addresses.map(IpAddr::to_string).collect(),
             }
@@ -82,20 +82,26 @@ impl Applications {
     }
 }
 
-impl Listing {
-    /// Moves the listener to the group with or without the current version.
-    pub fn set_current(&mut self, is_current: bool) {
-        let Group { key, name, .. } = &*self.group;
-        *self = self
-            .applications
-            .add(key.clone(), name, self.address, is_current);
-    }
-}
-
-impl Drop for Listing {
-    fn drop(&mut self) {
+impl ReportEntry {
+    /// Counts the listener in the row with, or without, the current version.
+    pub fn show(&mut self, is_current: bool) {
+        self.hide();
         let mut counts = self.applications.counts();
-        let Some(by_address) = counts.get_mut(&self.group) else {
+        let entry = counts.entry(Arc::new(Row {
+            is_current,
+            ..Row::clone(&self.row)
+        }));
+        self.row = entry.key().clone();
+        *entry.or_default().entry(self.address).or_default() += 1;
+        self.is_shown = true;
+    }
+
+    pub fn hide(&mut self) {
+        if !std::mem::take(&mut self.is_shown) {
+            return;
+        }
+        let mut counts = self.applications.counts();
+        let Some(by_address) = counts.get_mut(&self.row) else {
             return;
         };
         match by_address.get_mut(&self.address) {
@@ -103,13 +109,21 @@ impl Drop for Listing {
             _ => drop(by_address.remove(&self.address)),
         }
         if by_address.is_empty() {
-            counts.remove(&self.group);
+            counts.remove(&self.row);
         }
+    }
+}
+
+impl Drop for ReportEntry {
+    fn drop(&mut self) {
+        self.hide();
     }
 }
 
 /// Sends the report whenever it changes. Never returns.
 pub async fn keep_reporting(applications: &Applications, handle: &ApiHandle) {
+    let activity = Activity::of(Part::RegistryApi).named("Nacos reports");
+    let tracker = handle.api().monitoring.outcomes.tracker(activity);
     let mut last_sent = Vec::new();
     let mut repeat_at = Instant::now();
     loop {
@@ -122,8 +136,12 @@ pub async fn keep_reporting(applications: &Applications, handle: &ApiHandle) {
         }
         let signal = Signal::ReportApplications(node.as_str().into(), report.clone());
         let token = api.security.access.agent_token();
-        if let Err(error) = api.cluster.signal(signal, token).await {
-            tracing::debug!(%error, "cannot report the versions that applications have");
+        match api.cluster.signal(signal, token).await {
+            Ok(_) => tracker.succeeded(),
+            Err(error) => {
+                let cause = cause_in(&*api.cluster, None, &error, TokenUse::Agent);
+                tracker.failed(cause, &error);
+            }
         }
         last_sent = report;
         repeat_at = Instant::now() + REPEAT_INTERVAL;
@@ -137,16 +155,20 @@ mod tests {
     #[test]
     fn listeners_are_counted_by_version_while_they_exist() {
         let applications = Applications::default();
-        let add = || applications.add("k".to_owned(), "web", [10, 0, 0, 1].into(), true);
+        let add = || applications.entry("k".to_owned(), "web", [10, 0, 0, 1].into());
         let rows = || {
             let report = applications.report("n");
             let rows = report.iter().map(|row| (row.current, row.instances));
             rows.collect::<Vec<_>>()
         };
-        let mut listings = vec![add(), add(), add()];
-        listings[0].set_current(false);
+        let mut entries = vec![add(), add(), add()];
+        assert_eq!(rows(), []);
+        for entry in &mut entries {
+            entry.show(true);
+        }
+        entries[0].show(false);
         assert_eq!(rows(), [(false, 1), (true, 2)]);
-        listings.clear();
+        entries.clear();
         assert_eq!(rows(), []);
     }
 }

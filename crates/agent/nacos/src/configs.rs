@@ -29,6 +29,13 @@ pub struct Config {
     pub content_type: &'static str,
 }
 
+/// What a listener knows about a configuration.
+#[derive(Debug, PartialEq)]
+pub struct Version {
+    /// The hash of the content. It is empty if the configuration does not exist.
+    pub md5: String,
+}
+
 /// What a client publishes.
 #[derive(Debug, Default)]
 pub struct Publication {
@@ -77,7 +84,7 @@ fn type_by_extension(key: &ConfigKey) -> &'static str {
 
 impl Subject for ConfigKey {
     type Rows = Vec<Arc<KvRow>>;
-    type Value = Option<Config>;
+    type Value = Version;
 
     fn query(&self) -> TypedQuery<Vec<Arc<KvRow>>, Query> {
         query::kv_get(self.kv_key())
@@ -91,8 +98,15 @@ impl Subject for ConfigKey {
         rows.is_empty()
     }
 
-    fn value(&self, rows: &Vec<Arc<KvRow>>, _: Index) -> Option<Config> {
-        rows.first().map(|row| Config::of(self, row))
+    fn value(&self, rows: &Vec<Arc<KvRow>>) -> Version {
+        let md5 = rows.first().map(|row| Config::of(self, row).md5);
+        Version {
+            md5: md5.unwrap_or_default(),
+        }
+    }
+
+    fn operation(&self) -> Operation {
+        operation("Nacos.FollowConfig", Effect::Read, Some(self))
     }
 }
 
@@ -105,9 +119,13 @@ pub fn operation(name: &'static str, effect: Effect, key: Option<&ConfigKey>) ->
     }
 }
 
-/// Names the feature of a request that Tribune lacks, if there is one. Ignoring it would give a
-/// test version, or unreadable content, to all applications.
-pub fn variant(tag: &str, beta_ips: &str, encrypted_data_key: &str) -> Option<&'static str> {
+/// Names the feature that a request asks for and Tribune lacks, if there is one. Such a request is
+/// refused, because otherwise all applications would get a gray release or encrypted content.
+pub fn unsupported_feature(
+    tag: &str,
+    beta_ips: &str,
+    encrypted_data_key: &str,
+) -> Option<&'static str> {
     if !tag.is_empty() || !beta_ips.is_empty() {
         Some("gray releases of configurations")
     } else if !encrypted_data_key.is_empty() {
@@ -117,11 +135,20 @@ pub fn variant(tag: &str, beta_ips: &str, encrypted_data_key: &str) -> Option<&'
     }
 }
 
+/// Returns a configuration, or `None` if it does not exist.
+pub async fn get(client: &Client, key: &ConfigKey) -> Result<Option<Config>, HttpError> {
+    let rows = key.read(client).await?;
+    Ok(rows.first().map(|row| Config::of(key, row)))
+}
+
 pub async fn publish(
     client: &Client,
     key: &ConfigKey,
     publication: Publication,
 ) -> Result<(), HttpError> {
+    if publication.content.trim().is_empty() {
+        return Err(HttpError::bad("the content is missing"));
+    }
     let bytes_max = client.api.config.limits.kv_value_bytes_max;
     let bytes = publication.content.len();
     if bytes > bytes_max {

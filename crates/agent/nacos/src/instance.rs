@@ -102,14 +102,14 @@ pub struct Record {
     pub is_healthy: bool,
     pub is_enabled: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub update: Option<Update>,
+    pub update: Option<Override>,
     /// The time of the write. It makes each write a change, which restarts the lease.
     pub written_ms: u64,
 }
 
 /// What an operator has changed. It outlasts new registrations by the instance's own client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Update {
+pub struct Override {
     pub weight: Option<f64>,
     pub is_enabled: Option<bool>,
     pub metadata: BTreeMap<String, String>,
@@ -141,7 +141,7 @@ impl Record {
             self.is_enabled = update.is_enabled.unwrap_or(self.is_enabled);
             metadata.extend(update.metadata.clone());
         }
-        let is_drained = !self.is_enabled || self.weight == 0.0;
+        let is_withdrawn = !self.is_enabled || self.weight == 0.0;
         let (check_name, liveness) = match self.lifetime {
             Lifetime::Connection(_) => ("Nacos connection", Liveness::Lease(CONNECTION_LEASE)),
             Lifetime::Heartbeats => {
@@ -149,7 +149,7 @@ impl Record {
                 ("Nacos heartbeats", Liveness::Lease(time))
             }
             // A successful probe would put the instance back into service.
-            Lifetime::Persistent if is_drained => ("Nacos instance", Liveness::Unchecked),
+            Lifetime::Persistent if is_withdrawn => ("Nacos instance", Liveness::Unchecked),
             Lifetime::Persistent => ("Nacos instance", Liveness::Probe),
         };
         let tags = match self.cluster.as_str() {
@@ -220,8 +220,8 @@ impl Host {
         let service_name = service.grouped_name();
         let metadata = listing::metadata(row);
         let health = Health::of(instance);
-        // The catalog has no weight 0, so such an instance is critical there.
-        let is_only_weightless = record
+        // The weight 0 makes the check critical, but clients expect such an instance to be healthy.
+        let is_healthy_with_weight_0 = record
             .as_ref()
             .is_some_and(|own| own.weight == 0.0 && own.is_healthy);
         let beat_timeout_ms = beat_timeout_ms(&metadata);
@@ -232,7 +232,7 @@ impl Host {
             weight: record
                 .as_ref()
                 .map_or(catalog_weight(row), |own| own.weight),
-            healthy: health == Health::Healthy || is_only_weightless,
+            healthy: health == Health::Healthy || is_healthy_with_weight_0,
             enabled: health != Health::Maintenance
                 && record.as_ref().is_none_or(|own| own.is_enabled),
             ephemeral: record

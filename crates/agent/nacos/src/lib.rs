@@ -30,15 +30,14 @@ pub use self::grpc::GrpcPorts;
 use crate::grpc::Sessions;
 use crate::listeners::Listeners;
 use crate::names::ServiceKey;
-use crate::naming::ServiceList;
 use crate::unsupported::UnsupportedCalls;
 use crate::watches::Watches;
 
 /// What all Nacos ports of an agent share.
 pub struct Nacos {
     handle: Arc<ApiHandle>,
-    gate: Gate,
-    services: Watches<ServiceKey, ServiceList>,
+    gate: Arc<Gate>,
+    services: Watches<ServiceKey>,
     listeners: Listeners,
     sessions: Sessions,
     unsupported: UnsupportedCalls,
@@ -46,11 +45,12 @@ pub struct Nacos {
 
 impl Nacos {
     pub fn new(handle: Arc<ApiHandle>) -> Nacos {
+        let gate = Arc::new(Gate::new("Nacos", &handle.api().monitoring.outcomes));
         Nacos {
-            gate: Gate::new("Nacos", &handle.api().monitoring.outcomes),
             handle,
-            services: Watches::default(),
-            listeners: Listeners::default(),
+            services: Watches::new(gate.clone()),
+            listeners: Listeners::new(gate.clone()),
+            gate,
             sessions: Sessions::default(),
             unsupported: UnsupportedCalls::default(),
         }

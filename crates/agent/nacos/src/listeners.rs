@@ -1,6 +1,5 @@
 //! One client's interest in one configuration, for both protocols.
 
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +7,9 @@ use tokio::time::{Instant, timeout_at};
 use tribune_http_api::HttpError;
 use tribune_registry::{Client, Effect, Gate, reads};
 
-use crate::applications::{Applications, Listing};
-use crate::configs::{self, Config};
-use crate::names::{ConfigKey, NameError};
+use crate::applications::{Applications, ReportEntry};
+use crate::configs::{self, Version};
+use crate::names::{ConfigKey, NameError, check_not_too_long};
 use crate::watches::{Watch, Watches};
 
 /// How long a request waits for the current versions, before it reports only the known changes.
@@ -30,6 +29,9 @@ pub struct SpelledKey {
 
 impl SpelledKey {
     pub fn key(&self) -> Result<ConfigKey, NameError> {
+        // These two may have spaces around them, which the key leaves out.
+        check_not_too_long("namespace", &self.tenant)?;
+        check_not_too_long("group", &self.group)?;
         ConfigKey::new(&self.tenant, &self.group, &self.data_id)
     }
 }
@@ -37,66 +39,79 @@ impl SpelledKey {
 /// A configuration that a client wants to follow, with the hash of the version that it has.
 pub type Listen = (SpelledKey, String);
 
+/// The listener's token has been deleted, or has expired.
+#[derive(Debug)]
+pub struct TokenIsGone;
+
 pub struct Listener {
     pub spelled: SpelledKey,
-    /// The hash of the version that the client has, or that it was last told about.
-    known_md5: String,
-    /// True if the client was told about that version, and has not fetched it yet.
-    pub is_outdated: bool,
-    watch: Watch<Option<Config>>,
-    /// `None` if the current version could not be read when the client began to listen.
-    listing: Option<Listing>,
+    /// The hash of the newest version that the client knows to exist.
+    announced_md5: String,
+    /// True if the client also has the content of that version.
+    pub has_fetched: bool,
+    watch: Watch<Version>,
+    entry: ReportEntry,
 }
 
 impl Listener {
-    /// Waits until the client is outdated. From then on, it counts as knowing the current version.
-    pub async fn next_change(&mut self) {
-        let known_md5 = &self.known_md5;
-        let changed = self
-            .watch
-            .wait_for(|value| current_md5(value).is_some_and(|md5| md5 != known_md5));
-        let md5 = changed
-            .await
-            .map(|value| current_md5(&value).unwrap_or_default().to_owned());
-        match md5 {
-            Ok(md5) => self.known_md5 = md5,
-            // The agent is stopping.
-            Err(_) => pending().await,
+    /// Waits for a version that the client does not know of. The caller must announce it.
+    pub async fn next_change(&mut self) -> Result<(), TokenIsGone> {
+        loop {
+            self.watch.changed().await.map_err(|_| TokenIsGone)?;
+            if self.take_new_version() {
+                return Ok(());
+            }
         }
-        self.set_outdated(true);
     }
 
     /// Notes that the client has fetched the version with this hash.
     pub fn note_fetched(&mut self, md5: &str) {
-        if md5 == self.known_md5 {
-            self.set_outdated(false);
+        if md5 == self.announced_md5 {
+            self.has_fetched = true;
+            self.entry.show(self.has_fetched);
         }
     }
 
-    fn set_outdated(&mut self, is_outdated: bool) {
-        self.is_outdated = is_outdated;
-        if let Some(listing) = &mut self.listing {
-            listing.set_current(!is_outdated);
+    /// Returns true if the watch has a version that the client does not know of. From then on, that
+    /// version counts as announced.
+    fn take_new_version(&mut self) -> bool {
+        let Some(version) = self.watch.borrow_and_update().clone() else {
+            self.entry.hide();
+            return false;
+        };
+        let is_new = version.md5 != self.announced_md5;
+        if is_new {
+            self.announced_md5.clone_from(&version.md5);
+            self.has_fetched = false;
         }
+        self.entry.show(self.has_fetched);
+        is_new
     }
 }
 
 /// What all listeners of an agent share.
-#[derive(Default)]
 pub struct Listeners {
-    watches: Watches<ConfigKey, Option<Config>>,
+    gate: Arc<Gate>,
+    watches: Watches<ConfigKey>,
     pub applications: Applications,
 }
 
 impl Listeners {
+    pub fn new(gate: Arc<Gate>) -> Listeners {
+        Listeners {
+            watches: Watches::new(gate.clone()),
+            gate,
+            applications: Applications::default(),
+        }
+    }
+
     /// Starts to follow configurations for the client of `application`. Returns the listeners, and
     /// the configurations of which the client has another version already.
     ///
-    /// A token that may not read one of the configurations is not refused, because that would keep
-    /// the client from following the others.
+    /// A configuration that cannot exist, or that the token may not read, is never reported as
+    /// changed. Refusing the request would keep the client from following the others.
     pub async fn start(
         &self,
-        gate: &Gate,
         client: &Client,
         application: &str,
         listens: Vec<Listen>,
@@ -106,45 +121,31 @@ impl Listeners {
         }
         let operation = configs::operation("Nacos.Listen", Effect::Read, None);
         let check = Box::pin(reads::check_token(client));
-        gate.run(client, &operation, check).await?;
+        self.gate.run(client, &operation, check).await?;
 
+        let address = client.machine_address();
         let mut listeners = Vec::new();
-        for (spelled, known_md5) in listens {
+        for (spelled, announced_md5) in listens {
+            check_not_too_long("MD5", &announced_md5)?;
+            let Ok(key) = spelled.key() else { continue };
             listeners.push(Listener {
-                watch: self.watches.watch(client, &spelled.key()?),
                 spelled,
-                known_md5,
-                is_outdated: false,
-                listing: None,
+                announced_md5,
+                has_fetched: true,
+                watch: self.watches.watch(client, &key)?,
+                entry: self.applications.entry(key.kv_name(), application, address),
             });
         }
         let deadline = Instant::now() + FIRST_READ_TIME_MAX;
         let mut changed = Vec::new();
         for listener in &mut listeners {
             let _ = timeout_at(deadline, listener.watch.wait_for(Option::is_some)).await;
-            let value = listener.watch.borrow().clone();
-            let Some(md5) = current_md5(&value) else {
-                continue;
-            };
-            let is_current = md5 == listener.known_md5;
-            if !is_current {
+            if listener.take_new_version() {
                 changed.push(listener.spelled.clone());
-                md5.clone_into(&mut listener.known_md5);
-                listener.is_outdated = true;
             }
-            let key = listener.spelled.key()?.kv_name();
-            let address = client.machine_address();
-            listener.listing = Some(self.applications.add(key, application, address, is_current));
         }
         Ok((listeners, changed))
     }
-}
-
-/// Returns the hash of a watched configuration, which is empty if the configuration is absent.
-/// Returns `None` if it has not been read yet.
-fn current_md5(value: &Option<Arc<Option<Config>>>) -> Option<&str> {
-    let config = value.as_deref()?;
-    Some(config.as_ref().map_or("", |config| &config.md5))
 }
 
 pub fn too_many() -> HttpError {

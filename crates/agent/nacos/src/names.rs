@@ -151,12 +151,19 @@ impl ConfigKey {
     }
 }
 
-fn check_length(what: &'static str, name: &str) -> Result<(), NameError> {
-    match name.len() {
-        0 => Err(NameError::Missing(what)),
-        1..=NAME_BYTES_MAX => Ok(()),
-        _ => Err(NameError::TooLong(what)),
+/// Limits a text from a client that the agent keeps in memory, and that may be empty.
+pub(crate) fn check_not_too_long(what: &'static str, text: &str) -> Result<(), NameError> {
+    if text.len() > NAME_BYTES_MAX {
+        return Err(NameError::TooLong(what));
     }
+    Ok(())
+}
+
+fn check_length(what: &'static str, name: &str) -> Result<(), NameError> {
+    if name.is_empty() {
+        return Err(NameError::Missing(what));
+    }
+    check_not_too_long(what, name)
 }
 
 /// True if a namespace or group could not be told from the separator next to it.

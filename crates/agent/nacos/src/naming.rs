@@ -9,38 +9,37 @@ use tribune_registry::{Client, Effect, Operation, listing, reads};
 use tribune_state::catalog::{Instance, SERVER_SERVICE, ServiceRead};
 use tribune_state::ids::ServiceId;
 use tribune_state::query::TypedQuery;
-use tribune_state::{Index, Query, query};
+use tribune_state::{Query, query};
 
-use crate::instance::{Host, Lifetime, Record, SentInstance, Update};
-use crate::names::{Scope, ServiceKey};
+use crate::instance::{Host, Lifetime, Override, Record, SentInstance};
+use crate::names::{NameError, Scope, ServiceKey, check_not_too_long};
 use crate::watches::Subject;
 
-/// Clients ignore a list whose `lastRefTime` is lower than that of the list before. The servers'
-/// clocks differ, so Tribune sends an index instead, which is the same on all of them. This offset
-/// puts it above the times that a client may have got from Nacos.
-const REF_TIME_OFFSET: u64 = 1 << 42;
 /// How long a client of version 1 waits before it asks for a list again.
 const POLL_INTERVAL_MS: u64 = 2000;
 
 /// All instances of a service, including the disabled ones.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct ServiceList {
-    pub hosts: Vec<Host>,
-    index: Index,
-}
-
-impl PartialEq for ServiceList {
-    fn eq(&self, other: &ServiceList) -> bool {
-        self.hosts == other.hosts
-    }
+    hosts: Vec<Host>,
 }
 
 /// Selects the instances that a client wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostFilter {
     /// The names of clusters, separated by commas, as the client has sent them. Empty means all.
-    pub clusters: String,
-    pub is_healthy_only: bool,
+    clusters: String,
+    is_healthy_only: bool,
+}
+
+impl HostFilter {
+    pub fn new(clusters: &str, is_healthy_only: bool) -> Result<HostFilter, NameError> {
+        check_not_too_long("list of clusters", clusters)?;
+        Ok(HostFilter {
+            clusters: clusters.to_owned(),
+            is_healthy_only,
+        })
+    }
 }
 
 /// A list of instances as clients receive it.
@@ -61,7 +60,13 @@ pub struct ServiceInfo<'a> {
 }
 
 impl ServiceList {
-    pub fn info<'a>(&'a self, service: &'a ServiceKey, filter: &'a HostFilter) -> ServiceInfo<'a> {
+    /// Clients ignore the list unless `time_ms` is higher than that of the list before.
+    pub fn info<'a>(
+        &'a self,
+        service: &'a ServiceKey,
+        filter: &'a HostFilter,
+        time_ms: u64,
+    ) -> ServiceInfo<'a> {
         let is_in_cluster = |host: &Host| {
             let mut clusters = filter.clusters.split(',');
             filter.clusters.is_empty() || clusters.any(|name| name == host.cluster_name)
@@ -75,7 +80,7 @@ impl ServiceList {
             clusters: &filter.clusters,
             cache_millis: POLL_INTERVAL_MS,
             hosts: self.hosts.iter().filter(is_wanted).collect(),
-            last_ref_time: REF_TIME_OFFSET + self.index.0,
+            last_ref_time: time_ms,
             checksum: "",
             all_ips: false,
             reach_protection_threshold: false,
@@ -105,9 +110,13 @@ impl Subject for ServiceKey {
         rows.is_empty()
     }
 
-    fn value(&self, rows: &Vec<Instance>, index: Index) -> ServiceList {
+    fn value(&self, rows: &Vec<Instance>) -> ServiceList {
         let hosts = rows.iter().filter_map(|row| Host::of(self, row)).collect();
-        ServiceList { hosts, index }
+        ServiceList { hosts }
+    }
+
+    fn operation(&self) -> Operation {
+        operation("Nacos.FollowService", Effect::Read, Some(self))
     }
 }
 
@@ -120,41 +129,57 @@ pub fn operation(name: &'static str, effect: Effect, service: Option<&ServiceKey
     }
 }
 
+pub async fn list(client: &Client, service: &ServiceKey) -> Result<ServiceList, HttpError> {
+    let rows = service.read(client).await?;
+    Ok(service.value(&rows))
+}
+
 pub async fn register(
     client: &Client,
     service: &ServiceKey,
     sent: &SentInstance,
     lifetime: &Lifetime,
 ) -> Result<(), HttpError> {
-    sent.validate()?;
-    let decide = |stored: Option<&StoredInstance>| {
-        let record = Record {
-            update: record_of(stored).and_then(|old| old.update),
-            ..Record::new(sent, lifetime.clone(), wall_ms())
-        };
-        Ok(write(record, service, sent))
-    };
-    instances::update(client, &sent.id(service), &decide).await?;
-    Ok(())
+    register_unless(client, service, sent, lifetime, |_| false).await
 }
 
-/// Registers an instance whose lease could not be renewed, unless it is registered in another way.
-pub async fn register_if_absent(
+/// Registers an instance whose lease could not be renewed. It leaves an instance alone that has
+/// registered in a more lasting way: a heartbeat yields to a connection, and both yield to a
+/// persistent instance.
+pub async fn register_again(
     client: &Client,
     service: &ServiceKey,
     sent: &SentInstance,
     lifetime: &Lifetime,
 ) -> Result<(), HttpError> {
+    let is_more_lasting = |old: &Lifetime| match old {
+        Lifetime::Persistent => true,
+        Lifetime::Connection(_) => *lifetime == Lifetime::Heartbeats,
+        Lifetime::Heartbeats => false,
+    };
+    register_unless(client, service, sent, lifetime, is_more_lasting).await
+}
+
+async fn register_unless(
+    client: &Client,
+    service: &ServiceKey,
+    sent: &SentInstance,
+    lifetime: &Lifetime,
+    must_keep: impl Fn(&Lifetime) -> bool + Sync,
+) -> Result<(), HttpError> {
     sent.validate()?;
     let decide = |stored: Option<&StoredInstance>| {
-        if stored.is_some() {
+        let old = record_of(stored);
+        if old.as_ref().is_some_and(|old| must_keep(&old.lifetime)) {
             return Ok(Change::Keep);
         }
-        let record = Record::new(sent, lifetime.clone(), wall_ms());
+        let record = Record {
+            update: old.and_then(|old| old.update),
+            ..Record::new(sent, lifetime.clone(), wall_ms())
+        };
         Ok(write(record, service, sent))
     };
-    instances::update(client, &sent.id(service), &decide).await?;
-    Ok(())
+    instances::update(client, &service.catalog_name(), &sent.id(service), &decide).await
 }
 
 /// Changes the weight, the flag `enabled` and the metadata of an instance, where `sent` has them.
@@ -168,7 +193,7 @@ pub async fn update(
         let (Some(stored), Some(mut record)) = (stored, record_of(stored)) else {
             return Err(HttpError::bad("no such instance is registered"));
         };
-        let update = record.update.get_or_insert_with(Update::default);
+        let update = record.update.get_or_insert_with(Override::default);
         update.weight = sent.weight.or(update.weight);
         update.is_enabled = sent.enabled.or(update.is_enabled);
         update.metadata.extend(sent.metadata.clone());
@@ -179,23 +204,21 @@ pub async fn update(
         };
         Ok(write(record, service, &current))
     };
-    instances::update(client, &sent.id(service), &decide).await?;
-    Ok(())
+    instances::update(client, &service.catalog_name(), &sent.id(service), &decide).await
 }
 
-/// Removes an instance if it has this lifetime. So a connection that closes does not remove an
-/// instance that has registered again through another one.
+/// Removes an instance if `may_remove` accepts its lifetime.
 pub async fn deregister(
     client: &Client,
+    service: &ServiceKey,
     id: &ServiceId,
-    lifetime: &Lifetime,
+    may_remove: impl Fn(&Lifetime) -> bool + Sync,
 ) -> Result<(), HttpError> {
     let decide = |stored: Option<&StoredInstance>| match record_of(stored) {
-        Some(record) if record.lifetime == *lifetime => Ok(Change::Remove),
+        Some(record) if may_remove(&record.lifetime) => Ok(Change::Remove),
         _ => Ok(Change::Keep),
     };
-    instances::update(client, id, &decide).await?;
-    Ok(())
+    instances::update(client, &service.catalog_name(), id, &decide).await
 }
 
 /// One page of the names of services.

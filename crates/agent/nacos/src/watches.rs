@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,10 +14,13 @@ use tribune_base::task::{boxed, spawn};
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{Read, Wait};
 use tribune_http_api::HttpError;
-use tribune_registry::{Client, reads};
+use tribune_registry::{Client, Gate, Operation, reads};
+use tribune_state::acl::Denial;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Index, Query};
 
+/// The most services, and the most configurations, that an agent follows for one token.
+const SUBJECTS_PER_TOKEN_MAX: usize = 50_000;
 /// The longest wait of one blocking query. After it, a cluster that has lost its data is noticed.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pause after a failed read.
@@ -46,101 +49,138 @@ pub trait Subject: Clone + Eq + Hash + Send + Sync + 'static {
 
     fn is_absent(rows: &Self::Rows) -> bool;
 
-    /// Converts the rows, which the subject has had since `index`.
-    fn value(&self, rows: &Self::Rows, index: Index) -> Self::Value;
+    /// Converts the rows to what a waiting client needs to know.
+    fn value(&self, rows: &Self::Rows) -> Self::Value;
+
+    /// Describes the watch for the audit log and for `tribune status`.
+    fn operation(&self) -> Operation;
 }
 
-/// Returns the current value of a subject.
-///
-/// # Errors
-/// If the read fails.
-pub async fn current<S: Subject>(client: &Client, subject: &S) -> Result<S::Value, HttpError> {
-    let rows = subject.read(client).await?;
-    Ok(subject.value(&rows, index_of(&rows)))
-}
-
-/// The newest value of a subject. It is `None` until the first read has succeeded.
+/// The newest value of a subject. It is `None` before the first read has succeeded, and while the
+/// token may not read the subject. The channel closes when the token stops existing.
 pub type Watch<V> = watch::Receiver<Option<Arc<V>>>;
+type Sender<V> = watch::Sender<Option<Arc<V>>>;
+type SendersByToken<S, V> = HashMap<Caller, HashMap<S, Sender<V>>>;
 
-type Senders<S, V> = HashMap<(Caller, S), watch::Sender<Option<Arc<V>>>>;
-
-pub struct Watches<S, V>(Arc<Mutex<Senders<S, V>>>);
-
-impl<S, V> Default for Watches<S, V> {
-    fn default() -> Watches<S, V> {
-        Watches(Arc::default())
-    }
+/// The watches of all subjects of one kind.
+pub struct Watches<S: Subject> {
+    gate: Arc<Gate>,
+    senders: Arc<Mutex<SendersByToken<S, S::Value>>>,
 }
 
-impl<S: Subject> Watches<S, S::Value> {
+impl<S: Subject> Watches<S> {
+    pub fn new(gate: Arc<Gate>) -> Watches<S> {
+        Watches {
+            gate,
+            senders: Arc::default(),
+        }
+    }
+
     /// Follows `subject` with the client's token, for as long as the result is kept.
-    pub fn watch(&self, client: &Client, subject: &S) -> Watch<S::Value> {
-        let key = (client.caller.clone(), subject.clone());
-        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(sender) = senders.get(&key) {
-            return sender.subscribe();
+    ///
+    /// # Errors
+    /// If the token already follows too many subjects.
+    pub fn watch(&self, client: &Client, subject: &S) -> Result<Watch<S::Value>, HttpError> {
+        let mut by_token = self.senders();
+        let senders = by_token.entry(client.caller.clone()).or_default();
+        if let Some(sender) = senders.get(subject) {
+            return Ok(sender.subscribe());
+        }
+        if senders.len() >= SUBJECTS_PER_TOKEN_MAX {
+            return Err(HttpError::busy(
+                "the clients with this token follow too many services or configurations",
+            ));
         }
         let (sender, receiver) = watch::channel(None);
-        senders.insert(key.clone(), sender.clone());
+        senders.insert(subject.clone(), sender.clone());
 
-        let watches = Watches(self.0.clone());
-        let client = client.clone();
+        let watches = Watches {
+            gate: self.gate.clone(),
+            senders: self.senders.clone(),
+        };
+        let (client, subject) = (client.clone(), subject.clone());
         // The task is detached, because it belongs to all of its clients.
         spawn(boxed(async move {
             tokio::select! {
-                () = follow(&client, &key.1, &sender) => {}
-                () = watches.remove_when_unused(&key, &sender) => {}
+                () = watches.follow(&client, &subject, &sender) => {
+                    remove(&mut watches.senders(), &client.caller, &subject);
+                }
+                () = watches.remove_when_unused(&client.caller, &subject, &sender) => {}
                 () = client.api.lifecycle.ending.cancelled() => {}
             }
         }));
-        receiver
+        Ok(receiver)
     }
 
-    async fn remove_when_unused(
-        &self,
-        key: &(Caller, S),
-        sender: &watch::Sender<Option<Arc<S::Value>>>,
-    ) {
+    async fn remove_when_unused(&self, caller: &Caller, subject: &S, sender: &Sender<S::Value>) {
         loop {
             sender.closed().await;
             sleep(LINGER_TIME).await;
             // New clients subscribe under this lock, so none can arrive before the removal.
-            let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut by_token = self.senders();
             if sender.is_closed() {
-                senders.remove(key);
-                return;
+                return remove(&mut by_token, caller, subject);
             }
+        }
+    }
+
+    /// Publishes each new value of `subject`. Returns when the client's token does not exist.
+    async fn follow(&self, client: &Client, subject: &S, sender: &Sender<S::Value>) {
+        // Only the first read is audited, but all count for `tribune status`.
+        let operation = subject.operation();
+        let first_read = Box::pin(subject.read(client));
+        let mut result = self.gate.run(client, &operation, first_read).await;
+        let mut index = None;
+        loop {
+            let pause = match &result {
+                Ok(rows) => {
+                    index = Some(index_of(rows));
+                    publish(sender, Some(subject.value(rows)));
+                    CHANGE_PAUSE
+                }
+                Err(error) if has_unknown_token(error) => return,
+                Err(error) if error.denial.is_some() => {
+                    index = None;
+                    publish(sender, None);
+                    DENIED_PAUSE
+                }
+                Err(_) => RETRY_PAUSE,
+            };
+            drop(result);
+            sleep(pause).await;
+            result = next_rows(client, subject, index).await;
+            self.gate.count(client, &operation, result.as_ref().err());
+        }
+    }
+
+    fn senders(&self) -> MutexGuard<'_, SendersByToken<S, S::Value>> {
+        self.senders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// True if a request was refused because its token was deleted, or has expired.
+pub fn has_unknown_token(error: &HttpError) -> bool {
+    error.denial.as_ref().is_some_and(Denial::is_unknown_token)
+}
+
+fn remove<S: Subject>(by_token: &mut SendersByToken<S, S::Value>, caller: &Caller, subject: &S) {
+    if let Some(senders) = by_token.get_mut(caller) {
+        senders.remove(subject);
+        if senders.is_empty() {
+            by_token.remove(caller);
         }
     }
 }
 
-/// Publishes each new value of `subject`. Never returns.
-async fn follow<S: Subject>(
-    client: &Client,
-    subject: &S,
-    sender: &watch::Sender<Option<Arc<S::Value>>>,
-) {
-    let mut index = None;
-    loop {
-        let rows = match next_rows(client, subject, index).await {
-            Ok(rows) => rows,
-            Err(error) => {
-                let is_denied = error.denial.is_some();
-                sleep(if is_denied { DENIED_PAUSE } else { RETRY_PAUSE }).await;
-                continue;
-            }
-        };
-        index = Some(index_of(&rows));
-        let value = subject.value(&rows, index_of(&rows));
-        sender.send_if_modified(|current| {
-            let is_new = current.as_deref() != Some(&value);
-            if is_new {
-                *current = Some(Arc::new(value));
-            }
-            is_new
-        });
-        sleep(CHANGE_PAUSE).await;
-    }
+/// Wakes the receivers only if the value differs from the one that they have.
+fn publish<V: PartialEq>(sender: &Sender<V>, value: Option<V>) {
+    sender.send_if_modified(|current| {
+        let is_new = current.as_deref() != value.as_ref();
+        if is_new {
+            *current = value.map(Arc::new);
+        }
+        is_new
+    });
 }
 
 /// Waits until the rows may have changed since `index`, and returns them.
@@ -157,7 +197,7 @@ async fn next_rows<S: Subject>(
             index,
             max: WAIT_MAX,
         }),
-        ..Read::stale(&client.caller)
+        ..client.stale_read()
     };
     let mut rows = client.api.cluster.read(subject.query(), blocking).await?;
     if index_of(&rows) < index {

@@ -35,6 +35,7 @@ pub async fn checked_registration(
     };
     let command = to_register(body, &api.config.node.datacenter)?;
     let Err(meta_error) = meta_validation else {
+        crate::agentless::authorize_registration(api, caller, &command).await?;
         return Ok(command);
     };
 

@@ -7,6 +7,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod agentless;
 pub mod catalog;
 pub mod coordinate;
 pub mod join;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tribune_cluster::{Write, WriteNote};
+use tribune_cluster::{Read, Write, WriteNote};
 use tribune_http_api::Api;
 use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_state::{Caller, Source};
@@ -20,15 +20,32 @@ impl Client {
     /// `secret` is the secret of the client's token. If it is empty, the agent's default token
     /// applies, as in the HTTP API.
     pub fn new(api: Arc<Api>, secret: &str, address: SocketAddr) -> Client {
-        // No token is this long, so the cluster refuses the shortened secret too.
+        // This limits what the agent forwards and caches. The rest is still too long for a token.
+        let bytes_max = 2 * SECRET_BYTES_MAX;
         let secret = secret
-            .get(..secret.floor_char_boundary(SECRET_BYTES_MAX))
+            .get(..secret.floor_char_boundary(bytes_max))
             .unwrap_or_default();
         let caller = Caller::from(secret).or(&api.security.access.default_token());
         Client {
             api,
             caller,
             address,
+        }
+    }
+
+    /// Returns the options for a read on behalf of this client, which the leader answers.
+    pub fn read(&self) -> Read {
+        Read {
+            client: Some(self.address.ip()),
+            ..Read::of(&self.caller)
+        }
+    }
+
+    /// Returns the options for a read that any server answers.
+    pub fn stale_read(&self) -> Read {
+        Read {
+            client: Some(self.address.ip()),
+            ..Read::stale(&self.caller)
         }
     }
 

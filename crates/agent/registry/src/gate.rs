@@ -75,24 +75,26 @@ impl Gate {
             }
             Err(error) => Err(error),
         };
+        tracing::debug!(
+            operation = operation.name,
+            subject = operation.subject,
+            from = %client.address.ip().to_canonical(),
+            error = result.as_ref().err().map(HttpError::text),
+            "answered a request"
+        );
         self.count(client, operation, result.as_ref().err());
         client.api.explain(result).await
     }
 
-    fn count(&self, client: &Client, operation: &Operation, error: Option<&HttpError>) {
+    /// Counts an outcome for `tribune status`. `run` does that itself, so call this only for work
+    /// that continues after a request.
+    pub fn count(&self, client: &Client, operation: &Operation, error: Option<&HttpError>) {
         let requests = match operation.effect {
             Effect::Read => &self.reads,
             Effect::Write | Effect::Renewal => &self.writes,
         };
         let from = client.address.ip().to_canonical();
         let name = operation.name;
-        tracing::debug!(
-            operation = name,
-            subject = operation.subject,
-            %from,
-            error = error.map(HttpError::text),
-            "answered a request"
-        );
         // A mistake in a request is not a failure of the agent.
         let Some((error, failure)) = error.and_then(|error| Some((error, error.failure()?))) else {
             requests.succeeded();

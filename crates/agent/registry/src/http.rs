@@ -40,6 +40,16 @@ impl HttpRequest {
     }
 }
 
+/// Parses a query string or the body of a form.
+///
+/// # Errors
+/// If a parameter cannot be decoded. Leaving it out could turn the request into a harmful one.
+pub fn parse_form(form: &[u8]) -> Result<Params, HttpError> {
+    Params::parse_exactly(form).ok_or_else(|| {
+        HttpError::bad("the parameters must be percent-encoded UTF-8, with %25 for a percent sign")
+    })
+}
+
 /// The HTTP side of Eureka or Nacos.
 pub trait HttpProtocol: Send + Sync + 'static {
     fn answer(
@@ -114,10 +124,14 @@ impl Port {
                 Err(refusal) => return *refusal,
             }
         };
+        let params = match parse_form(head.uri.query().unwrap_or_default().as_bytes()) {
+            Ok(params) => params,
+            Err(error) => return error.into(),
+        };
         let request = HttpRequest {
             method: head.method,
             path: head.uri.path().to_owned(),
-            params: Params::parse(head.uri.query().unwrap_or_default()),
+            params,
             headers: head.headers,
             body,
             transfer: transfer.clone(),

@@ -3,8 +3,8 @@
 //! An instance is a service row and one check. A protocol keeps its own fields in a *record*, which
 //! is JSON in the notes of that check.
 //!
-//! Invariant: a change of an existing instance is written only if nobody has changed that instance
-//! since it was read.
+//! Invariant: a change is written only if nobody has created or changed the instance since it was
+//! read. Only the very first instance, which also creates the node, is written without a condition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use tribune_http_api::HttpError;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::agentless::{self, LEASE_CHECK, TCP_CHECK};
 use tribune_state::catalog::{
-    CatalogCommand, CheckRow, CheckStatus, Register, SERVER_SERVICE, ServiceRow, Weights,
+    CatalogCommand, CheckRow, CheckStatus, NodeRow, Register, SERVER_SERVICE, ServiceRow, Weights,
 };
 use tribune_state::codec::{encode_ops, encoded_bytes};
 use tribune_state::ids::{ServiceId, ServiceName};
 use tribune_state::txn::{TxnCommand, TxnOp, TxnResult, Verb};
-use tribune_state::{Command, Outcome, query};
+use tribune_state::{Command, Outcome, Refusal, Source, query};
 
 use crate::{Client, reads};
 
@@ -103,38 +103,57 @@ pub fn decode_record<T: DeserializeOwned>(check: &CheckRow) -> Option<T> {
     serde_json::from_str(&check.notes).ok()
 }
 
-/// Reads an instance, lets `decide` choose a change, and writes that change. Returns the instance
-/// as it was before.
+/// Reads an instance of `service`, lets `decide` choose a change, and writes that change.
 ///
 /// # Errors
-/// If `decide` fails, if the registration is invalid, or if the cluster refuses the change.
+/// If the client may not write the service, if `decide` fails, if the registration is invalid, or
+/// if the cluster refuses the change.
 pub async fn update(
     client: &Client,
+    service: &ServiceName,
     id: &ServiceId,
     decide: &Decide<'_>,
-) -> Result<Option<StoredInstance>, HttpError> {
+) -> Result<(), HttpError> {
+    // Otherwise an instance that the token cannot read would seem to be absent.
+    reads::require(client, Resource::Service.write(service)).await?;
+    let mut conflict = String::new();
     for _ in 0..ATTEMPTS_MAX {
-        let current = find(client, id).await?;
-        let is_done = match (decide(current.as_ref())?, &current) {
-            (Change::Keep, _) | (Change::Remove, None) => true,
-            (Change::Write(registration), None) => create(client, *registration).await?,
-            (Change::Write(registration), Some(old)) => replace(client, old, *registration).await?,
-            (Change::Remove, Some(old)) => remove(client, old).await?,
+        let found = look_up(client, id).await?;
+        let command = match (decide(found.instance.as_ref())?, &found.instance) {
+            (Change::Keep, _) | (Change::Remove, None) => return Ok(()),
+            (Change::Remove, Some(old)) => transaction(agentless::removal(&old.check)),
+            (Change::Write(new), old) if found.has_node => replacement(old.as_ref(), *new)?,
+            (Change::Write(new), _) => first_registration(client, *new)?,
         };
-        if is_done {
-            return Ok(current);
+        match propose(client, command).await? {
+            Attempt::Written => return Ok(()),
+            Attempt::Conflict(message) => conflict = message,
         }
     }
-    Err(HttpError::busy(
-        "other requests keep changing this instance: try again",
-    ))
+    let message = format!("the instance keeps changing, so try again: {conflict}");
+    Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, message))
 }
 
-/// Reads an instance, as the leader has it.
+/// Reads an instance, as the leader has it. The caller must have checked that the client may write
+/// the instance's service, because rate limits do not apply to this read.
 ///
 /// # Errors
-/// If there is no leader, or if the client may not read the instance.
+/// If there is no leader, or if the client may not read the node of the instances.
 pub async fn find(client: &Client, id: &ServiceId) -> Result<Option<StoredInstance>, HttpError> {
+    Ok(look_up(client, id).await?.instance)
+}
+
+struct Lookup {
+    /// False until the first agentless instance has registered.
+    has_node: bool,
+    instance: Option<StoredInstance>,
+}
+
+async fn look_up(client: &Client, id: &ServiceId) -> Result<Lookup, HttpError> {
+    let node = NodeRow {
+        node: agentless::NODE.into(),
+        ..NodeRow::default()
+    };
     let service = ServiceRow {
         id: id.clone(),
         ..ServiceRow::default()
@@ -145,25 +164,40 @@ pub async fn find(client: &Client, id: &ServiceId) -> Result<Option<StoredInstan
         ..CheckRow::default()
     };
     let ops = [
+        TxnOp::Node(Verb::Get, Box::new(node)),
         TxnOp::Service(Verb::Get, agentless::NODE.into(), Box::new(service)),
         TxnOp::Check(Verb::Get, Box::new(check)),
     ];
+    // Heartbeats and deregistrations need this read, so an overloaded server must not refuse it.
+    let essential = Read {
+        source: Source::Agent,
+        ..client.read()
+    };
     let cluster = &client.api.cluster;
     let outcome = cluster
-        .read(query::txn(encode_ops(&ops)), Read::of(&client.caller))
+        .read(query::txn(encode_ops(&ops)), essential)
         .await?;
-    if let [TxnResult::Service(service), TxnResult::Check(check)] = outcome.results.as_slice() {
-        return Ok(Some(StoredInstance {
+    if let [_node, TxnResult::Service(service), TxnResult::Check(check)] = &outcome.results[..] {
+        let instance = Some(StoredInstance {
             service: service.clone(),
             check: check.clone(),
-        }));
+        });
+        return Ok(Lookup {
+            has_node: true,
+            instance,
+        });
     }
     reads::require(client, Resource::Node.read(agentless::NODE)).await?;
-    Ok(None)
+    let node_position = 0;
+    let mut failed_positions = outcome.errors.iter().map(|(position, _)| *position);
+    Ok(Lookup {
+        has_node: !failed_positions.any(|position| position == node_position),
+        instance: None,
+    })
 }
 
-/// Restarts the leases of these instances of one service. Returns the instances that have no lease,
-/// and must therefore register again.
+/// Restarts the leases of these instances of one service. Returns the instances that must register
+/// again.
 ///
 /// # Errors
 /// If there is no leader, or if the client may not write the service.
@@ -180,7 +214,8 @@ pub async fn renew(
     }
 }
 
-async fn create(client: &Client, registration: Registration) -> Result<bool, HttpError> {
+/// Returns the command that creates the node together with its first instance.
+fn first_registration(client: &Client, registration: Registration) -> Result<Command, HttpError> {
     let (service, check) = rows(registration)?;
     let register = Register {
         node: agentless::node_row(&client.api.config.node.datacenter),
@@ -188,53 +223,52 @@ async fn create(client: &Client, registration: Registration) -> Result<bool, Htt
         service: Some(service),
         checks: vec![check],
     };
-    let command = Command::Catalog(CatalogCommand::Register(Box::new(register)));
-    propose(client, command).await
+    Ok(Command::Catalog(CatalogCommand::Register(Box::new(
+        register,
+    ))))
 }
 
-async fn replace(
-    client: &Client,
-    old: &StoredInstance,
-    registration: Registration,
-) -> Result<bool, HttpError> {
-    let (service, mut check) = rows(registration)?;
-    check.modify_index = old.check.modify_index;
-    let ops = vec![
+/// Returns the command that writes an instance, provided that the catalog still has `old`.
+fn replacement(old: Option<&StoredInstance>, new: Registration) -> Result<Command, HttpError> {
+    let (service, mut check) = rows(new)?;
+    if let Some(StoredInstance { check: old, .. }) = old {
+        check.modify_index = old.modify_index;
+        // Only a successful probe makes a probed instance passing again.
+        if check.kind == TCP_CHECK && old.kind == TCP_CHECK && old.status != CheckStatus::Passing {
+            check.status = old.status.clone();
+            check.output.clone_from(&old.output);
+        }
+    }
+    Ok(transaction([
         TxnOp::Service(Verb::Set, agentless::NODE.into(), Box::new(service)),
         TxnOp::Check(Verb::Cas, Box::new(check)),
-    ];
-    change_service(client, &old.service.service, ops).await
+    ]))
 }
 
-async fn remove(client: &Client, old: &StoredInstance) -> Result<bool, HttpError> {
-    let service = ServiceRow::clone(&old.service);
-    let ops = vec![
-        TxnOp::Check(Verb::DeleteCas, Box::new(CheckRow::clone(&old.check))),
-        TxnOp::Service(Verb::Delete, agentless::NODE.into(), Box::new(service)),
-    ];
-    change_service(client, &old.service.service, ops).await
+fn transaction(ops: [TxnOp; 2]) -> Command {
+    Command::Txn(TxnCommand { ops: ops.into() })
 }
 
-/// Runs a transaction on an instance of `service`. Returns false after a conflict.
-async fn change_service(
-    client: &Client,
-    service: &ServiceName,
-    ops: Vec<TxnOp>,
-) -> Result<bool, HttpError> {
-    // A transaction reports a denial only as text, so ask first in order to get a proper error.
-    reads::require(client, Resource::Service.write(service)).await?;
-    propose(client, Command::Txn(TxnCommand { ops })).await
+enum Attempt {
+    Written,
+    /// The transaction has failed with this message, usually because the instance has changed.
+    Conflict(String),
 }
 
-/// Proposes a write. Returns false if it has failed because the instance has changed.
-async fn propose(client: &Client, command: Command) -> Result<bool, HttpError> {
+async fn propose(client: &Client, command: Command) -> Result<Attempt, HttpError> {
     match client.api.cluster.propose(command, client.write()).await? {
+        Outcome::Refused(Refusal::Level { .. }) => Err(HttpError::internal(
+            "instances can register through this protocol only after all servers are upgraded",
+        )),
         Outcome::Refused(refusal) => Err(refusal.into()),
         Outcome::Txn(outcome) if outcome.is_denied() => {
             Err(HttpError::new(StatusCode::FORBIDDEN, "Permission denied"))
         }
-        Outcome::Txn(outcome) => Ok(outcome.errors.is_empty()),
-        _ => Ok(true),
+        Outcome::Txn(mut outcome) => Ok(match outcome.errors.pop() {
+            Some((_, message)) => Attempt::Conflict(message),
+            None => Attempt::Written,
+        }),
+        _ => Ok(Attempt::Written),
     }
 }
 

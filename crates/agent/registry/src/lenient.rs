@@ -84,3 +84,25 @@ fn scalar_text(value: Json) -> Option<String> {
         Json::Array(_) | Json::Object(_) => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn quotes_do_not_change_a_number(number: i64) {
+            let bare: Option<u16> = parsed(json!(number)).ok();
+            prop_assert_eq!(bare, u16::try_from(number).ok());
+            prop_assert_eq!(parsed(json!(number.to_string())).ok(), bare);
+        }
+
+        #[test]
+        fn a_map_of_strings_stays_as_it_is(entries: BTreeMap<String, String>) {
+            prop_assert_eq!(text_map(json!(entries)).unwrap(), entries);
+        }
+    }
+}

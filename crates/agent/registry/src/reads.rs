@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tribune_cluster::ClusterError;
 use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{ClusterError, Read};
 use tribune_http_api::{Api, HttpError, access};
 use tribune_state::acl::{Need, Resource};
-use tribune_state::catalog::{CatalogQuery, Instance, ServiceRead, agentless};
+use tribune_state::catalog::{CatalogQuery, Instance, SERVER_SERVICE, ServiceRead, agentless};
 use tribune_state::filter::{Filter, SERVICE_NODE};
 use tribune_state::ids::ServiceName;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Query, query};
 
-use crate::Client;
+use crate::{Client, listing};
 
 /// How long a read waits for the leader. That covers an election, and leaves time for the answer
 /// before a Nacos client gives up after three seconds.
@@ -34,7 +34,7 @@ pub async fn from_leader<T>(
     client: &Client,
     query: TypedQuery<T, impl Into<Query>>,
 ) -> Result<Rows<T>, ClusterError> {
-    let read = client.api.cluster.read(query, Read::of(&client.caller));
+    let read = client.api.cluster.read(query, client.read());
     let answer = timeout(LEADER_TIME_MAX, read).await;
     answer.unwrap_or(Err(ClusterError::NoLeader))
 }
@@ -50,7 +50,7 @@ pub async fn current_or_nonempty<T, Q: Into<Query>>(
 ) -> Result<Rows<T>, ClusterError> {
     let cluster = &client.api.cluster;
     let older_rows = async || {
-        let read = cluster.read(query(), Read::stale(&client.caller));
+        let read = cluster.read(query(), client.stale_read());
         let rows = timeout(STALE_TIME_MAX, read).await.ok()?.ok()?;
         has_rows(&rows).then_some(rows)
     };
@@ -85,7 +85,8 @@ pub async fn instances(
             ..ServiceRead::default()
         })
     };
-    let rows = current_or_nonempty(client, query, |rows| !rows.is_empty()).await?;
+    let has_rows = |rows: &Vec<Instance>| rows.iter().any(listing::is_application);
+    let rows = current_or_nonempty(client, query, has_rows).await?;
     if rows.is_empty() {
         require(client, Resource::Service.read(service)).await?;
         require(client, Resource::Node.read(agentless::NODE)).await?;
@@ -109,8 +110,11 @@ pub async fn service_names(
         });
         TypedQuery { query, rows }
     };
-    let rows = current_or_nonempty(client, query, |rows| !rows.is_empty()).await?;
-    if rows.is_empty() {
+    let has_rows = |rows: &BTreeMap<ServiceName, Vec<String>>| {
+        rows.keys().any(|name| name.as_str() != SERVER_SERVICE)
+    };
+    let rows = current_or_nonempty(client, query, has_rows).await?;
+    if !has_rows(&rows) {
         require(client, Resource::Node.read(agentless::NODE)).await?;
     }
     Ok(rows)
@@ -124,6 +128,15 @@ pub async fn service_names(
 pub async fn require(client: &Client, need: Need<'_>) -> Result<(), HttpError> {
     let permissions = access::permissions(&client.api, &client.caller).await?;
     Ok(permissions.require(need)?)
+}
+
+/// Like [`require`], for data that the agent keeps through an outage. It gives up quickly.
+///
+/// # Errors
+/// If the token lacks the permission, or if `acl.down_policy` forbids using its cached permissions.
+pub async fn require_without_leader(client: &Client, need: Need<'_>) -> Result<(), HttpError> {
+    let result = timeout(STALE_TIME_MAX, require(client, need)).await;
+    result.unwrap_or_else(|_| Err(ClusterError::NoLeader.into()))
 }
 
 /// Refuses a token that is known not to exist. This is for requests that return no data themselves,

@@ -12,7 +12,9 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::outside::encoded;
 use tribune_registry::lenient;
 
-use crate::preload::{self, CA_FLAG, Copier, Defaults, ONCE_FLAG, Servers, TOKEN_FLAG};
+use crate::preload::{
+    self, CA_FLAG, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, Servers, TOKEN_FLAG,
+};
 use crate::server::{Call, Server, ServerError};
 
 pub const COMMAND: Command = Command {
@@ -51,7 +53,7 @@ const DEFAULTS: Defaults = Defaults {
 const NO_OVERRIDE: &str = "UNKNOWN";
 
 #[derive(Deserialize)]
-struct Listing {
+struct FullList {
     applications: Applications,
 }
 
@@ -72,7 +74,7 @@ struct Application {
 #[serde(rename_all = "camelCase")]
 struct Instance {
     app: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::text")]
     instance_id: String,
     host_name: String,
     status: String,
@@ -80,6 +82,17 @@ struct Instance {
     overridden_status: String,
     #[serde(default, deserialize_with = "lenient::parsed")]
     last_dirty_timestamp: u64,
+    #[serde(default, deserialize_with = "lenient::nullable")]
+    lease_info: LeaseInfo,
+    #[serde(flatten)]
+    other: Map<String, Json>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LeaseInfo {
+    #[serde(default, deserialize_with = "lenient::parsed")]
+    duration_in_secs: u64,
     #[serde(flatten)]
     other: Map<String, Json>,
 }
@@ -106,10 +119,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 impl Copier for EurekaCopier {
     type Instance = Instance;
 
-    async fn list(&mut self) -> Result<Vec<Instance>, ServerError> {
+    async fn list(&self) -> Result<Vec<Instance>, ServerError> {
         let old = &self.servers.old;
-        let listing: Listing = old.json(call(old, Method::GET, "apps/".to_owned())).await?;
-        let applications = listing.applications.application;
+        let list: FullList = old.json(call(old, Method::GET, "apps/".to_owned())).await?;
+        let applications = list.applications.application;
         let mut instances: Vec<Instance> = applications
             .into_iter()
             .flat_map(|application| application.instance)
@@ -117,7 +130,6 @@ impl Copier for EurekaCopier {
         for instance in &mut instances {
             instance.mark_as_copy();
         }
-        self.remove_vanished(&instances).await;
         Ok(instances)
     }
 
@@ -126,12 +138,10 @@ impl Copier for EurekaCopier {
         let path = instance.path();
         let earlier = self.copied.borrow().get(&path).cloned();
         if let Some(earlier) = earlier {
-            if earlier.has_same_state(instance) {
-                match tribune.send(call(tribune, Method::PUT, path.clone())).await {
-                    Err(error) if error.is_not_found() => {}
-                    renewed => return renewed.map(drop),
-                }
-            } else if earlier.overridden_status != instance.overridden_status {
+            if earlier.has_same_state(instance) && self.renew(&path).await? {
+                return Ok(());
+            }
+            if earlier.overridden_status != instance.overridden_status {
                 // A registration cannot replace or remove an override.
                 let removal = format!("{path}/status");
                 let _ = tribune.send(call(tribune, Method::DELETE, removal)).await;
@@ -154,27 +164,43 @@ impl Copier for EurekaCopier {
         self.copied.borrow_mut().insert(path, envelope.instance);
         Ok(())
     }
+
+    fn vanished(&self, listed: &[Instance]) -> Vec<Instance> {
+        let paths: HashSet<String> = listed.iter().map(Instance::path).collect();
+        let copied = self.copied.borrow();
+        let vanished = copied.iter().filter(|(path, _)| !paths.contains(*path));
+        vanished.map(|(_, copy)| copy.clone()).collect()
+    }
+
+    async fn remove(&self, copy: &Instance) -> Result<(), ServerError> {
+        let tribune = &self.servers.tribune;
+        let path = copy.path();
+        let is_still_the_copy = match tribune.json(call(tribune, Method::GET, path.clone())).await {
+            Ok(Envelope { instance }) => instance.last_dirty_timestamp == copy.last_dirty_timestamp,
+            Err(error) if error.is_not_found() => false,
+            Err(error) => return Err(error),
+        };
+        if is_still_the_copy {
+            tribune
+                .send(call(tribune, Method::DELETE, path.clone()))
+                .await?;
+        }
+        self.copied.borrow_mut().remove(&path);
+        Ok(())
+    }
 }
 
 impl EurekaCopier {
-    /// Deregisters the copies of instances that the old server has dropped. If that fails, they
-    /// leave when their leases end.
-    async fn remove_vanished(&self, listed: &[Instance]) {
-        let paths: HashSet<String> = listed.iter().map(Instance::path).collect();
-        let vanished: Vec<_> = self
-            .copied
-            .borrow_mut()
-            .extract_if(|path, _| !paths.contains(path))
-            .collect();
+    /// Returns false if Tribune does not have the instance.
+    async fn renew(&self, path: &str) -> Result<bool, ServerError> {
         let tribune = &self.servers.tribune;
-        for (path, copy) in vanished {
-            let read = call(tribune, Method::GET, path.clone());
-            let is_still_the_copy = tribune.json(read).await.is_ok_and(|found: Envelope| {
-                found.instance.last_dirty_timestamp == copy.last_dirty_timestamp
-            });
-            if is_still_the_copy {
-                let _ = tribune.send(call(tribune, Method::DELETE, path)).await;
-            }
+        match tribune
+            .send(call(tribune, Method::PUT, path.to_owned()))
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error),
         }
     }
 }
@@ -183,12 +209,23 @@ impl Instance {
     /// Makes the description older than the application's own. The application's first heartbeat to
     /// Tribune then makes it register, and its registration replaces the copy.
     fn mark_as_copy(&mut self) {
+        // The server would replace 0 with the current time.
         self.last_dirty_timestamp = self.last_dirty_timestamp.saturating_sub(1).max(1);
+        self.lease_info.duration_in_secs = match self.lease_info.duration_in_secs {
+            // This means the default, which is long enough.
+            0 => 0,
+            seconds => seconds.max(LEASE_MIN_S),
+        };
     }
 
+    /// Without an `instanceId`, the id is that of the machine at Amazon, or else the host name.
     fn path(&self) -> String {
+        let center = self.other.get("dataCenterInfo");
+        let machine_id = center
+            .filter(|center| center.get("name").is_some_and(|name| name == "Amazon"))
+            .and_then(|center| center.pointer("/metadata/instance-id")?.as_str());
         let id = match self.instance_id.as_str() {
-            "" => &self.host_name,
+            "" => machine_id.unwrap_or(&self.host_name),
             id => id,
         };
         format!("apps/{}/{}", encoded(&self.app), encoded(id))
@@ -219,4 +256,24 @@ fn call(server: &Server, method: Method, path: String) -> Call {
 
 fn no_override() -> String {
     NO_OVERRIDE.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_has_the_id_that_the_server_gives_it_and_outlasts_a_round() {
+        let mut instance: Instance = serde_json::from_value(json!({
+            "app": "WEB", "instanceId": null, "hostName": "h", "status": "UP",
+            "dataCenterInfo": { "name": "Amazon", "metadata": { "instance-id": "i-1" } },
+            "leaseInfo": { "durationInSecs": 3 },
+        }))
+        .unwrap();
+        instance.mark_as_copy();
+        assert_eq!(instance.path(), "apps/WEB/i-1");
+        assert_eq!(json!(instance)["leaseInfo"]["durationInSecs"], LEASE_MIN_S);
+    }
 }

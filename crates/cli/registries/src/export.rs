@@ -104,7 +104,7 @@ fn is_added_by_macos(path: &str) -> bool {
 fn types(metadata: &str) -> Result<BTreeMap<String, String>, ExportError> {
     let text = metadata.trim_start_matches('\u{feff}');
     let mut types = BTreeMap::new();
-    // The keys and values of the current mapping, in turns.
+    // The keys and values of the current mapping, in turns. None of its values is nested.
     let mut scalars: Vec<String> = Vec::new();
     for event in tribune_yaml::Parser::new(text, Options::default()) {
         let (event, _) = event.map_err(|error| ExportError::Metadata(error.to_string()))?;
@@ -119,6 +119,7 @@ fn types(metadata: &str) -> Result<BTreeMap<String, String>, ExportError> {
                 };
                 let path = format!("{}/{}", field("group"), field("dataId"));
                 types.insert(path, field("type").to_owned());
+                scalars.clear();
             }
             _ => {}
         }

@@ -2,7 +2,7 @@
 //!
 //! The whole archive is read and checked before the first write, and the command can be repeated.
 
-use std::io::Read as _;
+use std::io::{self, Read as _};
 
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::input::one_word;
@@ -54,10 +54,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let Some(path) = one_word(&flags.words)? else {
         return Err(Failure::with_usage("Name the archive"));
     };
-    let mut archive = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(ARCHIVE_BYTES_MAX).read_to_end(&mut archive))
-        .map_err(failed(format!("Cannot read {path}")))?;
+    if flags.given("namespace").is_some() {
+        return Err(Failure::with_usage(
+            "Name the namespace of Nacos with -namespace-id",
+        ));
+    }
+    let archive = read_archive(path).map_err(failed(format!("Cannot read {path}")))?;
     let configs = export::read(&archive).map_err(failed(format!("Cannot import {path}")))?;
     let total = configs.len();
 
@@ -68,16 +70,39 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         if !flags.bool("overwrite") {
             refuse_replacements(&imports)?;
         }
-        let count = imports.len();
+        let unchanged = total - imports.len();
+        let mut failures = 0;
         for import in imports {
-            write(console, &client, import).await?;
+            let key = import.key.clone();
+            match write(&client, import).await {
+                Ok(()) => console.line(&format!("Imported: {key}")),
+                Err(cause) => {
+                    failures += 1;
+                    console.notice(&format!("Cannot write {key}: {cause}"));
+                }
+            }
         }
-        let unchanged = total - count;
+        let count = total - unchanged - failures;
         console.line(&format!(
             "Imported {count} of {total} configurations. {unchanged} were up to date."
         ));
+        if failures > 0 {
+            return Err(Failure::text(format!(
+                "{failures} could not be written. Fix the causes, and run the command again"
+            )));
+        }
         Ok(())
     })
+}
+
+fn read_archive(path: &str) -> io::Result<Vec<u8>> {
+    let mut archive = Vec::new();
+    let file = std::fs::File::open(path)?;
+    file.take(ARCHIVE_BYTES_MAX + 1).read_to_end(&mut archive)?;
+    if archive.len() as u64 > ARCHIVE_BYTES_MAX {
+        return Err(io::Error::other("it is larger than 1 GiB"));
+    }
+    Ok(archive)
 }
 
 async fn find_differences(
@@ -96,13 +121,14 @@ async fn find_differences(
         }
         let existing = client.kv().get(key.kv_name()).await;
         let existing = existing.map_err(|error| refused(error.to_string()))?;
-        if existing
-            .as_ref()
-            .is_some_and(|pair| pair.value.0 == config.content)
-        {
+        let flags = tribune_nacos::flags_for(&key, &config.content_type);
+        let is_up_to_date = existing.as_ref().is_some_and(|pair| {
+            let has_same_type = config.content_type.is_empty() || pair.flags == flags;
+            pair.value.0 == config.content && has_same_type
+        });
+        if is_up_to_date {
             continue;
         }
-        let flags = tribune_nacos::flags_for(&key, &config.content_type);
         imports.push(Import {
             key: key.kv_name(),
             value: Value::from(config.content).flags(flags),
@@ -123,23 +149,19 @@ fn refuse_replacements(imports: &[Import]) -> Result<(), Failure> {
         names = format!("{names} and {} more", keys.len() - NAMES_MAX);
     }
     Err(Failure::text(format!(
-        "Nothing was imported, because these keys have other content: {names}. Add -overwrite to \
-         replace them"
+        "Nothing was imported, because these keys have other content, or another type: {names}. \
+         Add -overwrite to replace them"
     )))
 }
 
-async fn write(console: &mut Console, client: &Client, import: Import) -> Result<(), Failure> {
-    let Import {
-        key,
-        value,
-        replaced_index,
-    } = import;
-    let is_written = client.kv().cas(&key, value, replaced_index).await;
-    if !is_written.map_err(failed(format!("Cannot write {key}")))? {
-        return Err(Failure::text(format!(
-            "{key} has changed during the import. Run the command again"
-        )));
+async fn write(client: &Client, import: Import) -> Result<(), String> {
+    let kv = client.kv();
+    match kv
+        .cas(&import.key, import.value, import.replaced_index)
+        .await
+    {
+        Ok(true) => Ok(()),
+        Ok(false) => Err("it has changed during the import".to_owned()),
+        Err(error) => Err(error.to_string()),
     }
-    console.line(&format!("Imported: {key}"));
-    Ok(())
 }

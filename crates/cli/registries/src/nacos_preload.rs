@@ -12,9 +12,10 @@ use tribune_client::outside::query;
 use tribune_nacos::names::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
 
 use crate::preload::{
-    self, CA_FLAG, Copier, Defaults, ONCE_FLAG, REQUESTS_AT_ONCE_MAX, Servers, TOKEN_FLAG,
+    self, CA_FLAG, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, REQUESTS_AT_ONCE_MAX, Servers,
+    TOKEN_FLAG,
 };
-use crate::server::{Call, ServerError};
+use crate::server::{Call, Server, ServerError};
 
 pub const COMMAND: Command = Command {
     name: "nacos preload",
@@ -58,6 +59,10 @@ const DEFAULTS: Defaults = Defaults {
     password_variable: "NACOS_PASSWORD",
 };
 const FORM: &str = "application/x-www-form-urlencoded";
+/// The key in the metadata that tells a copy from an application's own registration.
+const COPY_KEY: &str = "tribune.preloaded";
+/// The key in the metadata that sets the lease of an ephemeral instance, in milliseconds.
+const LEASE_KEY: &str = "preserved.heart.beat.timeout";
 const PAGE_SIZE: usize = 500;
 const PAGES_MAX: usize = 1000;
 
@@ -78,7 +83,7 @@ struct ServiceInfo {
 }
 
 /// An instance. Serialized, it is also the description in a heartbeat.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Host {
     ip: String,
@@ -91,9 +96,10 @@ struct Host {
     metadata: BTreeMap<String, String>,
 }
 
+#[derive(Clone)]
 struct Instance {
     /// The parameters that name the instance's service.
-    service: String,
+    service_query: String,
     host: Host,
 }
 
@@ -101,8 +107,8 @@ struct NacosCopier {
     servers: Servers,
     namespaces: Vec<String>,
     groups: Vec<String>,
-    /// The registration of each instance as it was last copied, by the instance's id.
-    copied: RefCell<HashMap<String, String>>,
+    /// Each instance as it was last copied, by its id.
+    copied: RefCell<HashMap<String, Instance>>,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -122,7 +128,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 impl Copier for NacosCopier {
     type Instance = Instance;
 
-    async fn list(&mut self) -> Result<Vec<Instance>, ServerError> {
+    async fn list(&self) -> Result<Vec<Instance>, ServerError> {
         let token = self.log_in().await?;
         let mut services = Vec::new();
         for namespace in &self.namespaces {
@@ -135,48 +141,79 @@ impl Copier for NacosCopier {
                 }
             }
         }
-        let instances: Vec<Instance> = stream::iter(services)
-            .map(|service| self.instances(&token, service))
+        stream::iter(services)
+            .map(|service_query| self.instances(&token, service_query))
             .buffered(REQUESTS_AT_ONCE_MAX)
             .try_concat()
-            .await?;
-        let ids: HashSet<String> = instances.iter().map(Instance::id).collect();
-        self.copied.get_mut().retain(|id, _| ids.contains(id));
-        Ok(instances)
+            .await
     }
 
     async fn copy(&self, instance: &Instance) -> Result<(), ServerError> {
-        let Instance { service, host } = instance;
+        let Instance {
+            service_query,
+            host,
+        } = instance;
         let id = instance.id();
         let form = instance.registration_form();
-        let earlier_form = self.copied.borrow().get(&id).cloned();
-        let has_changed = earlier_form
-            .as_ref()
-            .is_some_and(|earlier| *earlier != form);
-        if has_changed || (earlier_form.is_none() && !host.ephemeral) {
-            self.write(Method::POST, "v1/ns/instance", form.clone())
-                .await?;
+        let must_register = match self.copied.borrow().get(&id) {
+            Some(earlier) => earlier.registration_form() != form,
+            None => !host.ephemeral,
+        };
+        if must_register && !self.has_moved(instance).await? {
+            self.write(Method::POST, "v1/ns/instance", form).await?;
         } else if host.ephemeral {
-            // A heartbeat registers an unknown instance, and leaves alone one that the application
-            // has registered itself.
+            // A heartbeat registers an unknown instance, and changes no other.
             let beat = serde_json::to_string(host).unwrap_or_default();
-            let beat_form = format!("{service}&{}", query(&[("beat", &beat)]));
+            let beat_form = format!("{service_query}&{}", query(&[("beat", &beat)]));
             self.write(Method::PUT, "v1/ns/instance/beat", beat_form)
                 .await?;
         }
-        self.copied.borrow_mut().insert(id, form);
+        self.copied.borrow_mut().insert(id, instance.clone());
         Ok(())
+    }
+
+    fn vanished(&self, listed: &[Instance]) -> Vec<Instance> {
+        let ids: HashSet<String> = listed.iter().map(Instance::id).collect();
+        let copied = self.copied.borrow();
+        let vanished = copied.iter().filter(|(id, _)| !ids.contains(*id));
+        vanished.map(|(_, copy)| copy.clone()).collect()
+    }
+
+    async fn remove(&self, instance: &Instance) -> Result<(), ServerError> {
+        if !self.has_moved(instance).await? {
+            let form = instance.registration_form();
+            self.write(Method::DELETE, "v1/ns/instance", form).await?;
+        }
+        self.copied.borrow_mut().remove(&instance.id());
+        Ok(())
+    }
+}
+
+impl Host {
+    fn id(&self) -> String {
+        format!("{} {} {}", self.cluster_name, self.ip, self.port)
+    }
+
+    fn mark_as_copy(&mut self) {
+        self.metadata.insert(COPY_KEY.to_owned(), true.to_string());
+        if self.ephemeral {
+            let lease_ms = LEASE_MIN_S * 1000;
+            self.metadata
+                .insert(LEASE_KEY.to_owned(), lease_ms.to_string());
+        }
     }
 }
 
 impl Instance {
     fn id(&self) -> String {
-        let Instance { service, host } = self;
-        format!("{service} {} {} {}", host.cluster_name, host.ip, host.port)
+        format!("{} {}", self.service_query, self.host.id())
     }
 
     fn registration_form(&self) -> String {
-        let Instance { service, host } = self;
+        let Instance {
+            service_query,
+            host,
+        } = self;
         let metadata = serde_json::to_string(&host.metadata).unwrap_or_default();
         let fields = query(&[
             ("ip", &host.ip),
@@ -186,7 +223,7 @@ impl Instance {
             ("ephemeral", &host.ephemeral.to_string()),
             ("metadata", &metadata),
         ]);
-        format!("{service}&{fields}")
+        format!("{service_query}&{fields}")
     }
 }
 
@@ -222,7 +259,7 @@ impl NacosCopier {
                 ("pageNo", &page.to_string()),
                 ("pageSize", &PAGE_SIZE.to_string()),
             ]);
-            let call = read(token, format!("v1/ns/service/list?{params}"));
+            let call = call_with_token(token, format!("v1/ns/service/list?{params}"));
             let ServiceNames { doms } = self.servers.old.json(call).await?;
             let is_last_page = doms.len() < PAGE_SIZE;
             names.extend(doms);
@@ -234,15 +271,32 @@ impl NacosCopier {
     }
 
     /// Lists the instances of a service, apart from ephemeral ones that have stopped working.
-    async fn instances(&self, token: &str, service: String) -> Result<Vec<Instance>, ServerError> {
-        let call = read(token, format!("v1/ns/instance/list?{service}"));
-        let ServiceInfo { mut hosts } = self.servers.old.json(call).await?;
+    async fn instances(
+        &self,
+        token: &str,
+        service_query: String,
+    ) -> Result<Vec<Instance>, ServerError> {
+        let mut hosts = hosts(&self.servers.old, token, &service_query).await?;
         hosts.retain(|host| host.healthy || !host.ephemeral);
-        let of_service = |host| Instance {
-            service: service.clone(),
-            host,
+        let copy = |mut host: Host| {
+            host.mark_as_copy();
+            let service_query = service_query.clone();
+            Instance {
+                service_query,
+                host,
+            }
         };
-        Ok(hosts.into_iter().map(of_service).collect())
+        Ok(hosts.into_iter().map(copy).collect())
+    }
+
+    /// True if the application has registered this instance with Tribune itself.
+    async fn has_moved(&self, instance: &Instance) -> Result<bool, ServerError> {
+        let tribune = &self.servers.tribune;
+        let hosts = hosts(tribune, &tribune.password, &instance.service_query).await?;
+        let id = instance.host.id();
+        Ok(hosts
+            .iter()
+            .any(|host| host.id() == id && !host.metadata.contains_key(COPY_KEY)))
     }
 
     async fn write(&self, method: Method, path: &str, form: String) -> Result<(), ServerError> {
@@ -251,13 +305,23 @@ impl NacosCopier {
             method,
             content_type: FORM,
             body: form,
-            ..read(&tribune.password, path.to_owned())
+            ..call_with_token(&tribune.password, path.to_owned())
         };
         tribune.send(call).await.map(drop)
     }
 }
 
-fn read(token: &str, path: String) -> Call {
+async fn hosts(
+    server: &Server,
+    token: &str,
+    service_query: &str,
+) -> Result<Vec<Host>, ServerError> {
+    let call = call_with_token(token, format!("v1/ns/instance/list?{service_query}"));
+    let ServiceInfo { hosts } = server.json(call).await?;
+    Ok(hosts)
+}
+
+fn call_with_token(token: &str, path: String) -> Call {
     let authorization = match token {
         "" => String::new(),
         token => format!("Bearer {token}"),

@@ -1,7 +1,7 @@
 //! What `eureka preload` and `nacos preload` share: their flags, and their rounds of copying.
 //!
-//! A copy is registered like any other instance, and the command renews its lease. So a copy leaves
-//! by itself, and an application that registers with Tribune simply takes its place.
+//! A copy is registered like any other instance, and the command renews its lease. An application
+//! that registers with Tribune takes the place of its copy, and the command then leaves it alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,19 @@ use tribune_client::tls::Credentials;
 
 use crate::server::{Server, ServerError};
 
-/// The time from the start of one round to the next. Nacos' leases last 15 seconds.
+/// The time from the start of one round to the next.
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// A round waits only this long for the old server, so that the leases do not end meanwhile.
 const LIST_TIME_MAX: Duration = Duration::from_secs(8);
+/// A copy gets at least this lease, whatever its application has chosen, so that it lasts from one
+/// round to the next.
+pub const LEASE_MIN_S: u64 = 30;
 pub const REQUESTS_AT_ONCE_MAX: usize = 16;
 
 pub const TOKEN_FLAG: Flag = Flag::text(
     "token-file",
-    "File with a token that may write all services. The default is the token in CONSUL_HTTP_TOKEN.",
+    "File with a token that may write all services and read all nodes. The default is the token \
+     in CONSUL_HTTP_TOKEN.",
 );
 pub const CA_FLAG: Flag = Flag::text(
     "ca-file",
@@ -32,7 +36,7 @@ pub const CA_FLAG: Flag = Flag::text(
 );
 pub const ONCE_FLAG: Flag = Flag::bool(
     "once",
-    "Copy the instances once, and exit. The copies leave when their leases end.",
+    "Copy the instances once, and exit. Copies that have a lease leave when it ends.",
 );
 
 /// The details of one protocol.
@@ -55,10 +59,16 @@ pub trait Copier {
     type Instance;
 
     /// Lists the instances of the old server.
-    async fn list(&mut self) -> Result<Vec<Self::Instance>, ServerError>;
+    async fn list(&self) -> Result<Vec<Self::Instance>, ServerError>;
 
     /// Registers or renews an instance in Tribune.
     async fn copy(&self, instance: &Self::Instance) -> Result<(), ServerError>;
+
+    /// Returns the instances that were copied earlier, and that are not in `listed`.
+    fn vanished(&self, listed: &[Self::Instance]) -> Vec<Self::Instance>;
+
+    /// Deregisters a copy, unless its application has taken its place, and forgets it.
+    async fn remove(&self, instance: &Self::Instance) -> Result<(), ServerError>;
 }
 
 impl Servers {
@@ -89,10 +99,10 @@ impl Servers {
 }
 
 /// Copies instances until the operator stops the command, or only once with `-once`.
-pub fn run(console: &mut Console, flags: &Parsed, mut copier: impl Copier) -> Result<(), Failure> {
+pub fn run(console: &mut Console, flags: &Parsed, copier: impl Copier) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;
-        let copying = copy_in_rounds(console, &mut copier, flags.bool("once"));
+        let copying = copy_in_rounds(console, &copier, flags.bool("once"));
         tokio::select! {
             result = copying => result,
             _ = signals.next() => Ok(()),
@@ -100,10 +110,11 @@ pub fn run(console: &mut Console, flags: &Parsed, mut copier: impl Copier) -> Re
     })
 }
 
-/// Fails only if the first round copies nothing, which points to a mistake in the flags.
+/// Fails if every copy fails in the first round, which points to a mistake in the flags. With
+/// `is_once`, one failed copy is enough.
 async fn copy_in_rounds(
     console: &mut Console,
-    copier: &mut impl Copier,
+    copier: &impl Copier,
     is_once: bool,
 ) -> Result<(), Failure> {
     let mut next_round = Instant::now() + ROUND_INTERVAL;
@@ -117,6 +128,9 @@ async fn copy_in_rounds(
     }
     let mut last_report = first.report();
     console.line(&last_report);
+    if instances.is_empty() {
+        console.notice("The old server lists no instances. Check the address and the other flags.");
+    }
     if is_once {
         return Ok(());
     }
@@ -135,6 +149,7 @@ async fn copy_in_rounds(
             Err(_) => Some("the old server does not answer in time".to_owned()),
         };
         let mut report = Round::copy(copier, &instances).await.report();
+        remove_vanished(copier, &instances).await;
         if let Some(problem) = problem {
             report = format!("{report} They may be outdated: {problem}");
         }
@@ -143,6 +158,15 @@ async fn copy_in_rounds(
             last_report = report;
         }
     }
+}
+
+/// A removal that fails, or that does not fit into this round, is tried again in the next one.
+async fn remove_vanished<C: Copier>(copier: &C, listed: &[C::Instance]) {
+    let vanished = copier.vanished(listed);
+    let removals = stream::iter(&vanished)
+        .map(|instance| copier.remove(instance))
+        .buffer_unordered(REQUESTS_AT_ONCE_MAX);
+    let _ = timeout(ROUND_INTERVAL, removals.count()).await;
 }
 
 /// The result of copying all instances once.

@@ -64,13 +64,13 @@ pub struct Call {
 
 impl Server {
     /// Parses an address as applications have it in their settings. The scheme and the path may be
-    /// missing, and there may be credentials.
+    /// missing, and there may be credentials. Of a list of URLs, the first counts.
     pub fn new(
         address: &str,
         default_path: &str,
         trusted: Arc<Credentials>,
     ) -> Result<Server, ServerError> {
-        let address = address.trim();
+        let address = first_url(address).trim();
         let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
         let (credentials, location) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
@@ -106,7 +106,7 @@ impl Server {
         ];
         for (name, value) in optional_headers {
             if !value.is_empty() {
-                request = request.header(name, value);
+                request = request.header(name, value.as_bytes());
             }
         }
         let unreachable = |cause: String| ServerError::Unreachable {
@@ -139,6 +139,16 @@ impl Server {
     }
 }
 
+/// A password may contain a comma too, so a URL ends only at a comma that precedes a scheme.
+fn first_url(list: &str) -> &str {
+    let mut splits = list.match_indices(',').map(|(at, _)| list.split_at(at));
+    let found = splits.find(|(_, rest)| {
+        let next = rest.trim_start_matches([',', ' ']);
+        next.starts_with("http://") || next.starts_with("https://")
+    });
+    found.map_or(list, |(first, _)| first)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,6 +162,11 @@ mod tests {
         let server = parse("https://admin:p%40ss@host/registry").unwrap();
         assert_eq!(server.url, "https://host/registry");
         assert_eq!((&*server.user, &*server.password), ("admin", "p@ss"));
+        let server = parse("http://u:p,q@a:1/eureka, http://u:p@b:1/eureka").unwrap();
+        assert_eq!(
+            (&*server.url, &*server.password),
+            ("http://a:1/eureka", "p,q")
+        );
         assert!(parse("ftp://host").is_err() && parse("a b").is_err());
     }
 }

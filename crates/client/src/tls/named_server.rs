@@ -176,7 +176,7 @@ mod tests {
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
         }
         params
-            .self_signed(&KeyPair::generate().unwrap())
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
             .unwrap()
             .der()
             .clone()
@@ -219,7 +219,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_named_certificate_of_version_1_is_accepted_with_its_key_and_in_its_time() {
-        let [right_key, other] = [KeyPair::generate().unwrap(), KeyPair::generate().unwrap()];
+        let [right_key, other] = [
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        ];
         let named = old_certificate(&right_key, 2999);
         let ended = old_certificate(&right_key, 2001);
         let mut roots = RootCertStore::empty();

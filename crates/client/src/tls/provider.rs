@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_without_ring_talks_to_an_agent_on_every_processor() {
         let pairs = [
-            KeyPair::generate().unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
             KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap(),
             KeyPair::generate_for(&PKCS_ED25519).unwrap(),
             KeyPair::from_pem(include_str!("testdata/rsa.pem")).unwrap(),

@@ -1134,6 +1134,14 @@ fn a_lease_ends_unless_it_is_renewed_in_the_name_of_its_service() {
 }
 
 #[test]
+fn an_instance_gets_no_lease_until_all_servers_know_leases() {
+    use tribune_state::level::{LEVEL_LEASES, Level};
+    let may_register =
+        |level| tribune_state::command::may_write(level, &leased_instance("a")).is_ok();
+    assert!(may_register(LEVEL_LEASES) && !may_register(Level(LEVEL_LEASES.0 - 1)));
+}
+
+#[test]
 fn a_new_leader_gives_each_lease_its_full_time() {
     let mut rig = Rig::at_highest_level();
     rig.write(leased_instance("a"));

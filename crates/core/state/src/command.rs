@@ -7,13 +7,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{BackupCommand, RestoreScope};
+use crate::catalog::{CatalogCommand, agentless};
 use crate::cluster_settings::SystemCommand;
 use crate::config_entry::EntryCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
     LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_DELETIONS, LEVEL_EXPIRY, LEVEL_FIRST, LEVEL_GATES,
-    LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_OUTCOMES, LEVEL_QUERIES, LEVEL_ROOTS,
-    LEVEL_SAFETY, LEVEL_STANDBY, LEVEL_WARNING_MUTES, Level, known,
+    LEVEL_HISTORY, LEVEL_LEASES, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_OUTCOMES, LEVEL_QUERIES,
+    LEVEL_ROOTS, LEVEL_SAFETY, LEVEL_STANDBY, LEVEL_WARNING_MUTES, Level, known,
 };
 use crate::mesh_ca::ConnectCommand;
 use crate::outcome::Refusal;
@@ -123,6 +124,11 @@ fn level_of(command: &Command) -> Level {
         Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
         Command::Connect(ConnectCommand::ChangeLedger(_)) => LEVEL_EXPIRY,
         Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
+        Command::Catalog(CatalogCommand::Register(register))
+            if agentless::is_node(&register.node.node) =>
+        {
+            LEVEL_LEASES
+        }
         Command::Kv(_)
         | Command::Session(_)
         | Command::Catalog(_)

@@ -255,8 +255,36 @@ impl Limits {
 /// # Errors
 /// Fails if the string is neither a network nor an IP address.
 pub fn parse_network(text: &str) -> Result<IpNet, InvalidNetwork> {
-    let network = text
+    let network = without_leading_zeros(text)
         .parse()
         .or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
     network.map_err(|_| InvalidNetwork(text.to_owned()))
+}
+
+/// Rewrites a network such as `192.168.001.0/24`, whose numbers count as decimal.
+fn without_leading_zeros(network: &str) -> String {
+    let shorten = |part: &str| match part.parse::<u8>() {
+        Ok(number) if part.starts_with('0') => number.to_string(),
+        _ => part.to_owned(),
+    };
+    let Some((address, prefix)) = network.split_once('/') else {
+        return network.to_owned();
+    };
+    let parts: Vec<String> = address.split('.').map(shorten).collect();
+    format!("{}/{prefix}", parts.join("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leading_zeros_in_a_network_are_ignored() {
+        for (text, network) in [
+            ("192.168.010.000/24", "192.168.10.0/24"),
+            ("0::1/64", "::1/64"),
+        ] {
+            assert_eq!(parse_network(text).unwrap().to_string(), network);
+        }
+    }
 }

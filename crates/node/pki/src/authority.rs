@@ -99,7 +99,10 @@ impl RootSpec {
     /// # Errors
     /// If a name or the key is invalid.
     pub fn create(&self, key: Option<&str>) -> Result<PemPair, AuthorityError> {
-        let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
+        let key = match key {
+            Some(pem) => KeyPair::from_pem(pem)?,
+            None => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        };
         let mut params = common_params(&self.common_name, self.uri.as_deref(), self.valid_for)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
@@ -156,7 +159,7 @@ impl Authority {
     /// # Errors
     /// If a name is invalid.
     pub fn create(&self, spec: &LeafSpec) -> Result<PemPair, AuthorityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Ok(PemPair {
             certificate: self.sign(spec, &key)?,
             key: key.serialize_pem(),
@@ -180,7 +183,13 @@ impl Authority {
         // extension, so give `stand_in` the real CA's key id. If the CA has none, that extension
         // was switched off above, and rcgen ignores the empty id.
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
-        let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
+        let draft = params.signed_by(
+            key,
+            &Issuer::new(
+                stand_in,
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            ),
+        )?;
         let signed = self.sign_as_issuer(draft.der())?;
 
         // Check that peers would accept the new certificate from a TLS client. Check it as of its

@@ -60,7 +60,7 @@ pub struct CertificateRequest {
 /// # Errors
 /// If the operating system provides no entropy.
 pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = CertificateParams::default().serialize_request(&key)?;
     Ok((key.serialize_pem(), request.der().to_vec()))
 }

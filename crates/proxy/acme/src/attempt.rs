@@ -267,7 +267,8 @@ impl Attempt<'_> {
 
     /// Places a new order with a new private key, and stores both.
     async fn place_order(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
-        let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| AcmeError::Outage(error.to_string()))?;
         let kind = self.record.order_kind().with_early_retry(self.early);
         self.shared
             .change_ledger(&|ledger| ledger.add_order(kind, wall_ms()))

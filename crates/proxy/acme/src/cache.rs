@@ -179,7 +179,7 @@ mod tests {
             let mut params = CertificateParams::new([name.to_owned()]).unwrap();
             params.not_before = date_time_ymd(year - 1, 1, 1);
             params.not_after = date_time_ymd(year, 1, 1);
-            let key = KeyPair::generate().unwrap();
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let chain = params.self_signed(&key).unwrap().pem();
             let secret = CertificateSecret {
                 chain,

@@ -84,7 +84,7 @@ fn certificate(name: &str, answer: &str) -> Option<Arc<CertifiedKey>> {
     params
         .custom_extensions
         .push(CustomExtension::new_acme_identifier(hash.as_ref()));
-    let key_pair = KeyPair::generate().ok()?;
+    let key_pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let certificate = params.self_signed(&key_pair).ok()?;
     let key_der = PrivatePkcs8KeyDer::from(key_pair.serialize_der()).into();
     let signing_key = tribune_client::tls::provider()

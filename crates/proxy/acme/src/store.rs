@@ -307,7 +307,7 @@ mod tests {
         ] {
             let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
-            let key = rcgen::KeyPair::generate().unwrap();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let secret = CertificateSecret {
                 chain: params.self_signed(&key).unwrap().pem(),
                 key: key.serialize_pem(),

@@ -220,7 +220,10 @@ impl Edge {
         forwarded_for: impl Iterator<Item = &'a str>,
     ) -> IpAddr {
         let mut headers = HeaderMap::new();
-        for value in forwarded_for.flat_map(HeaderValue::from_str) {
+        for value in forwarded_for
+            .map(str::as_bytes)
+            .flat_map(HeaderValue::from_bytes)
+        {
             headers.append("x-forwarded-for", value);
         }
         original_client(&headers, peer.to_canonical(), |hop| self.trusts(hop))

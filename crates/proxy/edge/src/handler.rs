@@ -571,7 +571,8 @@ impl<'a> RequestHandler<'a> {
         if let Some(text) = redirection.refusal() {
             return Err(Refusal::new(status, text));
         }
-        let location = HeaderValue::try_from(redirection.location).map_err(|_| closed())?;
+        let location =
+            HeaderValue::try_from(redirection.location.into_bytes()).map_err(|_| closed())?;
         let text = status.canonical_reason().unwrap_or_default();
         Ok(Some(
             Reply::text(status, text).with_header(LOCATION, location),

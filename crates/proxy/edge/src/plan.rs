@@ -92,7 +92,7 @@ impl Plan {
 impl PlannedSplit {
     fn new(slot: Arc<Slot>, rewrites: &[Rewrite]) -> PlannedSplit {
         let host = match &slot.key().host {
-            HostHeader::Fixed(host) => HeaderValue::from_str(host).ok(),
+            HostHeader::Fixed(host) => HeaderValue::from_bytes(host.as_bytes()).ok(),
             HostHeader::Client | HostHeader::Instance => None,
         };
         PlannedSplit {

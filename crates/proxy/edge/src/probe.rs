@@ -35,7 +35,7 @@ fn is_private(address: IpAddr) -> bool {
 /// Adds the stage and the balancer's own error, if any, to the response to a probe.
 pub(crate) fn describe(stage: Stage, problem: &str, headers: &mut HeaderMap) {
     headers.insert(STAGE_HEADER, HeaderValue::from_static(stage.as_str()));
-    match HeaderValue::from_str(problem) {
+    match HeaderValue::from_bytes(problem.as_bytes()) {
         Ok(problem) if !problem.is_empty() => headers.insert(PROBLEM_HEADER, problem),
         _ => headers.remove(PROBLEM_HEADER),
     };

@@ -91,7 +91,7 @@ impl Sticky {
         let pin = affinity.pin;
         let attributes = &self.attributes;
         let cookie = format!("{name}={hash:0SPLIT_HASH_DIGITS$x}{pin:016x}{attributes}");
-        if let Ok(cookie) = HeaderValue::try_from(cookie) {
+        if let Ok(cookie) = HeaderValue::try_from(cookie.into_bytes()) {
             drop(headers.try_append(SET_COOKIE, cookie));
         }
     }
@@ -156,9 +156,10 @@ mod tests {
             let affinity = Affinity { split: 0, pin };
             sticky.write(affinity, &mut headers);
             let own = headers[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
-            headers.insert(COOKIE, others.parse().unwrap());
+            headers.insert(COOKIE, others.as_bytes().try_into().unwrap());
             prop_assert_eq!(sticky.read(&headers, |_| true), None);
-            headers.insert(COOKIE, format!("{others}; {own}").parse().unwrap());
+            let cookies = format!("{others}; {own}");
+            headers.insert(COOKIE, cookies.into_bytes().try_into().unwrap());
             prop_assert_eq!(sticky.read(&headers, |_| true), Some(affinity));
         }
     }

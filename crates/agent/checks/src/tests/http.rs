@@ -26,7 +26,7 @@ async fn an_http_probe_sends_the_configured_request() {
     let probe = HttpProbe {
         method: "POST".into(),
         headers: [
-            ("X-A".to_owned(), vec!["1".to_owned(), "2".to_owned()]),
+            ("X-A".to_owned(), vec!["1".to_owned(), "zwölf".to_owned()]),
             ("Host".to_owned(), vec!["example.com".to_owned()]),
         ]
         .into(),
@@ -40,7 +40,7 @@ async fn an_http_probe_sends_the_configured_request() {
         "user-agent: consul health check\r\n",
         "accept: text/plain, text/*, */*\r\n",
         "host: example.com\r\n",
-        "x-a: 1\r\nx-a: 2\r\n",
+        "x-a: 1\r\nx-a: zwölf\r\n",
         "connection: close\r\n",
         "\r\n\r\nping",
     ] {

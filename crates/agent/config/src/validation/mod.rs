@@ -72,7 +72,7 @@ pub fn values(settings: &Settings, findings: &mut Findings) {
 fn check_cidrs(key: &str, value: &Json, findings: &mut Findings) {
     let items = value.as_array().into_iter().flatten();
     for text in items.filter_map(Json::as_str) {
-        if text.parse::<ipnet::IpNet>().is_err() {
+        if !text.contains('/') || tribune_balancer_core::limits::parse_network(text).is_err() {
             findings.value(format!("{key}: invalid CIDR address: {text}"));
         }
     }

@@ -133,7 +133,9 @@ async fn waiters_share_an_encoding_only_if_their_arguments_are_the_same() {
         .await;
     let defaults =
         |protocol| json!({"Kind": "service-defaults", "Name": "db", "Protocol": protocol});
-    let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .serialize_pem();
     let rotation = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
     let db = json!({"Name": "db"});
     let none = json!({});

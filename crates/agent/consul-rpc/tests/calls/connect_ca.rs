@@ -25,7 +25,7 @@ async fn sign(server: &TestServer, token: &str, names: &[&str]) -> Result<Value,
             .push(SanType::URI(uri.try_into().unwrap()));
     }
     let request = params
-        .serialize_request(&KeyPair::generate().unwrap())
+        .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
         .unwrap();
     server
         .call(
@@ -126,7 +126,9 @@ async fn a_gateway_gets_its_hosts_without_ports() {
 #[tokio::test]
 async fn a_new_key_makes_a_root_and_is_never_returned() {
     let server = TestServer::start("").await;
-    let key = KeyPair::generate().unwrap().serialize_pem();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .serialize_pem();
     let sent = json!({ "Provider": "consul", "Config": { "private_key": key }, "State": null });
     server
         .call("ConnectCA.ConfigurationSet", &json!({ "Config": sent }))

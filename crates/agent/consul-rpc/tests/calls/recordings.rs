@@ -108,7 +108,7 @@ async fn signing_request(server: &TestServer) -> String {
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.subject_alt_names = vec![rcgen::SanType::URI(uri.try_into().unwrap())];
     params
-        .serialize_request(&rcgen::KeyPair::generate().unwrap())
+        .serialize_request(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
         .unwrap()
         .pem()
         .unwrap()

@@ -450,7 +450,7 @@ fn index_to_report(shared: &SharedAnswer, options: &Options) -> u64 {
 fn response_headers(config: &RuntimeConfig) -> Vec<(HeaderName, HeaderValue)> {
     let mut headers = Vec::new();
     for (name, value) in &config.http.response_headers {
-        if let (Ok(name), Ok(value)) = (name.parse(), value.parse()) {
+        if let (Ok(name), Ok(value)) = (name.parse(), value.as_bytes().try_into()) {
             headers.push((name, value));
         }
     }

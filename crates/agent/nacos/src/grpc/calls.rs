@@ -8,11 +8,11 @@ use tribune_registry::{Client, Effect, Operation};
 use super::messages::{Answer, ConfigRequest, Identified, ListenRequest, NamingRequest, Responder};
 use super::payload::Payload;
 use super::session::{Interest, Session};
+use crate::Nacos;
 use crate::configs::{self, Publication};
 use crate::instance::{Lifetime, SentInstance};
-use crate::names::ConfigKey;
+use crate::names::{ConfigKey, ServiceKey, check_not_too_long};
 use crate::naming::{self, HostFilter, Page};
-use crate::{Nacos, watches};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
@@ -64,7 +64,10 @@ struct Call<'a> {
 /// Returns the frame with the response.
 pub async fn answer(nacos: &Nacos, session: &Session, payload: &Payload) -> Bytes {
     let (method, type_name) = Method::of(&payload.type_name);
-    let Identified { request_id } = serde_json::from_slice(&payload.json).unwrap_or_default();
+    let Identified { mut request_id } = serde_json::from_slice(&payload.json).unwrap_or_default();
+    if check_not_too_long("request ID", &request_id).is_err() {
+        request_id = String::new();
+    }
     let secret = payload.header("accessToken");
     let call = Call {
         nacos,
@@ -102,20 +105,42 @@ impl Call<'_> {
     }
 
     /// Registers or deregisters ephemeral instances. As in Nacos, each request replaces all that
-    /// the connection holds for the service, so a deregistration need not look at its instance.
+    /// the connection holds for the service.
     async fn replace_held(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
         let service = request.service()?;
-        let (name, wanted): (_, Vec<SentInstance>) = match request.action.as_str() {
-            "registerInstance" => ("Nacos.Register", vec![request.instance]),
-            "batchRegisterInstance" => ("Nacos.Register", request.instances),
-            "deregisterInstance" => ("Nacos.Deregister", Vec::new()),
+        match request.action.as_str() {
+            "registerInstance" => self.hold(&service, vec![request.instance]).await?,
+            "batchRegisterInstance" => self.hold(&service, request.instances).await?,
+            "deregisterInstance" => self.let_go(&service, &request.instance).await?,
             other => return Err(self.unsupported(other)),
-        };
-        let operation = naming::operation(name, Effect::Write, Some(&service));
-        let work = self.session.held.replace(&self.client, &service, wanted);
-        self.run(&operation, work).await?;
+        }
         let action = &request.action;
         Ok(self.responder.success(Answer::Instance { action }))
+    }
+
+    async fn hold(&self, service: &ServiceKey, wanted: Vec<SentInstance>) -> Result<(), HttpError> {
+        let operation = naming::operation("Nacos.Register", Effect::Write, Some(service));
+        let work = self.session.held.replace(&self.client, service, wanted);
+        self.run(&operation, work).await
+    }
+
+    /// Also removes the named instance if an earlier connection has registered it, or if an earlier
+    /// attempt to remove it has failed.
+    async fn let_go(&self, service: &ServiceKey, named: &SentInstance) -> Result<(), HttpError> {
+        let operation = naming::operation("Nacos.Deregister", Effect::Write, Some(service));
+        let work = async {
+            let held = &self.session.held;
+            held.replace(&self.client, service, Vec::new()).await?;
+            let is_of_a_connection = |stored: &Lifetime| matches!(stored, Lifetime::Connection(_));
+            naming::deregister(
+                &self.client,
+                service,
+                &named.id(service),
+                is_of_a_connection,
+            )
+            .await
+        };
+        self.run(&operation, work).await
     }
 
     async fn persist(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
@@ -129,7 +154,8 @@ impl Call<'_> {
             }
             "deregisterInstance" => {
                 let id = sent.id(&service);
-                let work = naming::deregister(&self.client, &id, &Lifetime::Persistent);
+                let is_persistent = |stored: &Lifetime| *stored == Lifetime::Persistent;
+                let work = naming::deregister(&self.client, &service, &id, is_persistent);
                 self.run(&operation("Nacos.Deregister"), work).await?;
             }
             other => return Err(self.unsupported(other)),
@@ -140,37 +166,37 @@ impl Call<'_> {
 
     async fn subscribe(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
         let service = request.service()?;
-        let filter = HostFilter {
-            clusters: request.clusters,
-            is_healthy_only: false,
-        };
-        // The subscription stands even if the read below fails, because some clients never repeat
-        // it. They get the list as soon as it can be read.
-        if request.subscribe {
-            let watch = self.nacos.services.watch(&self.client, &service);
-            self.session
-                .subscribe(service.clone(), filter.clone(), watch)?;
-        } else {
+        let is_healthy_only = false;
+        let filter = HostFilter::new(&request.clusters, is_healthy_only)?;
+        if !request.subscribe {
             let subscription = Box::new((service.clone(), filter.clone()));
             self.session.forget(&Interest::Service(subscription));
         }
         let operation = naming::operation("Nacos.Subscribe", Effect::Read, Some(&service));
-        let work = watches::current(&self.client, &service);
+        let work = async {
+            let list = naming::list(&self.client, &service).await;
+            // The subscription stands even if the cluster has failed, because some clients never
+            // repeat it. They get the list as soon as it can be read.
+            let is_refused = list.as_ref().is_err_and(|error| error.denial.is_some());
+            if request.subscribe && !is_refused {
+                let watch = self.nacos.services.watch(&self.client, &service)?;
+                self.session
+                    .subscribe(service.clone(), filter.clone(), watch)?;
+            }
+            list
+        };
         let list = self.run(&operation, work).await?;
-        let service_info = list.info(&service, &filter);
+        let service_info = list.info(&service, &filter, self.session.pushes.next_time_ms());
         Ok(self.responder.success(Answer::Service { service_info }))
     }
 
     async fn query_service(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
         let service = request.service()?;
-        let filter = HostFilter {
-            clusters: request.clusters,
-            is_healthy_only: request.healthy_only,
-        };
+        let filter = HostFilter::new(&request.clusters, request.healthy_only)?;
         let operation = naming::operation("Nacos.Instances", Effect::Read, Some(&service));
-        let work = watches::current(&self.client, &service);
+        let work = naming::list(&self.client, &service);
         let list = self.run(&operation, work).await?;
-        let service_info = list.info(&service, &filter);
+        let service_info = list.info(&service, &filter, self.session.pushes.next_time_ms());
         Ok(self.responder.success(Answer::Service { service_info }))
     }
 
@@ -192,7 +218,7 @@ impl Call<'_> {
     async fn query_config(&self, request: ConfigRequest) -> Result<Bytes, HttpError> {
         let key = self.config_key(&request)?;
         let operation = configs::operation("Nacos.GetConfig", Effect::Read, Some(&key));
-        let work = watches::current(&self.client, &key);
+        let work = configs::get(&self.client, &key);
         let config = match self.run(&operation, work).await {
             Ok(config) => config,
             Err(error) if error.is_fault => return Ok(self.responder.config_unavailable(&error)),
@@ -251,7 +277,7 @@ impl Call<'_> {
             let (listeners, changed) = self
                 .nacos
                 .listeners
-                .start(&self.nacos.gate, &self.client, application, listens)
+                .start(&self.client, application, listens)
                 .await?;
             for listener in listeners {
                 self.session.listen(listener)?;
@@ -267,8 +293,8 @@ impl Call<'_> {
             tag => tag,
         };
         let beta_ips = request.addition("betaIps");
-        match configs::variant(tag, beta_ips, request.addition("encryptedDataKey")) {
-            Some(variant) => Err(self.unsupported(variant)),
+        match configs::unsupported_feature(tag, beta_ips, request.addition("encryptedDataKey")) {
+            Some(feature) => Err(self.unsupported(feature)),
             None => Ok(request.spelled_key().key()?),
         }
     }

@@ -69,7 +69,9 @@ pub async fn serve(nacos: Arc<Nacos>, mut socket: Socket, tls: Option<Tls>, clie
     // A registration that is under way must end first, or its instance would be left behind.
     while requests.join_next().await.is_some() {}
     nacos.sessions.close(&session);
-    Box::pin(session.held.release(&nacos.gate)).await;
+    if !session.pushes.dismissed.is_cancelled() {
+        Box::pin(session.held.release(&nacos.gate)).await;
+    }
 }
 
 /// Starts a task in `requests` for each request, until the connection ends.
@@ -97,6 +99,8 @@ async fn accept_requests(
             accepted = connection.accept() => {
                 let Some(Ok((request, respond))) = accepted else { return };
                 if requests.len() >= requests_max {
+                    let client = session.address;
+                    tracing::warn!(%client, "closing a Nacos connection that has too many calls");
                     return;
                 }
                 let (nacos, session) = (nacos.clone(), session.clone());
@@ -107,11 +111,12 @@ async fn accept_requests(
             Some(_) = requests.join_next() => {}
             () = &mut silence => return,
             () = session.pushes.broken.cancelled() => return,
+            () = session.pushes.dismissed.cancelled() => return,
         }
     }
 }
 
-/// Returns when the client has failed to answer a ping, or to open its stream before the first.
+/// Returns when a ping goes unanswered, or when the client still has no stream at the first ping.
 async fn await_silence(mut pings: PingPong, session: &Session) {
     loop {
         sleep(PING_PAUSE).await;
@@ -163,7 +168,7 @@ async fn serve_call(
     };
     let frame = calls::answer(nacos, session, &payload).await;
     let is_last = false;
-    let _ = response.send_data(frame, is_last);
+    let _ = response.send_data(session.pushes.counted(frame), is_last);
     Ok(())
 }
 
@@ -177,8 +182,10 @@ async fn serve_stream(
     if !session.pushes.open(response) {
         return;
     }
+    let mut is_set_up = false;
     while let Ok(Some(payload)) = messages.next(nacos, session).await {
-        if payload.type_name == "ConnectionSetupRequest" {
+        if payload.type_name == "ConnectionSetupRequest" && !is_set_up {
+            is_set_up = true;
             set_up(session, &payload);
         } else if let Ok(Identified { request_id }) = serde_json::from_slice(&payload.json) {
             session.pushes.acknowledge(&request_id);
@@ -206,7 +213,7 @@ fn finish(response: &mut SendStream<Bytes>, result: Result<(), Refusal>) {
     let status = match result {
         Ok(()) => Status::Ok,
         Err(Refusal { status, message }) => {
-            if let Ok(message) = HeaderValue::from_str(&message) {
+            if let Ok(message) = HeaderValue::from_bytes(message.as_bytes()) {
                 trailers.insert("grpc-message", message);
             }
             status

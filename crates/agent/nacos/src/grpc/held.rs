@@ -1,19 +1,18 @@
 //! The ephemeral instances that a connection holds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures_util::{StreamExt as _, stream};
 use tribune_http_api::HttpError;
 use tribune_registry::{Client, Effect, Gate};
 use tribune_state::ids::ServiceId;
 
+use super::concurrently::run_all;
 use crate::instance::{Lifetime, SentInstance};
 use crate::names::ServiceKey;
 use crate::naming::{self, operation};
 
-/// The most requests that one round of renewals, or one batch of instances, has under way.
-const REQUESTS_AT_ONCE_MAX: usize = 64;
 /// The most instances that one connection may hold. A gateway registers those of many others.
 const INSTANCES_MAX: usize = 10_000;
 
@@ -31,6 +30,8 @@ pub struct HeldInstance {
     pub service: ServiceKey,
     pub id: ServiceId,
     sent: SentInstance,
+    /// Set when the leader has refused to renew the lease, until the repair begins.
+    pub needs_repair: AtomicBool,
 }
 
 impl HeldInstances {
@@ -70,12 +71,13 @@ impl HeldInstances {
                 service: service.clone(),
                 id,
                 sent,
+                needs_repair: AtomicBool::new(false),
             }));
         }
         run_all(registrations).await?;
 
         let unwanted = old.iter().filter(|held| !wanted_ids.contains(&held.id));
-        let removals = unwanted.map(|held| self.deregister(client, &held.id));
+        let removals = unwanted.map(|held| self.deregister(client, held));
         run_all(removals.collect()).await
     }
 
@@ -88,15 +90,9 @@ impl HeldInstances {
         let _ = run_all(removals.collect()).await;
     }
 
-    /// Forgets the instances without removing them, because their client will register them through
-    /// another connection.
-    pub fn abandon(&self) {
-        self.instances().clear();
-    }
-
     async fn release_one(&self, gate: &Gate, held: &HeldInstance) -> Result<(), HttpError> {
         let operation = operation("Nacos.Disconnect", Effect::Write, Some(&held.service));
-        let work = Box::pin(self.deregister(&held.client, &held.id));
+        let work = Box::pin(self.deregister(&held.client, held));
         gate.run(&held.client, &operation, work).await
     }
 
@@ -105,34 +101,34 @@ impl HeldInstances {
             naming::register(&held.client, &held.service, &held.sent, &self.lifetime).await;
         // After a failure of the cluster, the write may still have been applied. Holding the
         // instance makes sure that it is removed with the connection.
-        let is_refused = result.as_ref().is_err_and(|error| !error.is_fault);
-        if !is_refused {
+        let may_be_registered = result.as_ref().err().is_none_or(|error| error.is_fault);
+        if may_be_registered {
             self.instances().insert(held.id.clone(), Arc::new(held));
         }
         result
     }
 
-    async fn deregister(&self, client: &Client, id: &ServiceId) -> Result<(), HttpError> {
+    /// Removes an instance, unless it has registered again through another connection.
+    async fn deregister(&self, client: &Client, held: &HeldInstance) -> Result<(), HttpError> {
         // Even if the write fails, the lease is not renewed any more, so the instance leaves.
-        self.instances().remove(id);
-        naming::deregister(client, id, &self.lifetime).await
+        self.instances().remove(&held.id);
+        let is_own = |stored: &Lifetime| *stored == self.lifetime;
+        naming::deregister(client, &held.service, &held.id, is_own).await
     }
 
-    /// Registers an instance again, if this connection still holds it.
-    pub async fn repair(&self, gate: &Gate, id: &ServiceId) -> Result<(), HttpError> {
+    /// Registers the instances again that need a repair.
+    pub async fn repair(&self, gate: &Gate) -> Result<(), HttpError> {
         let _writing = self.writing.lock().await;
-        let Some(held) = self.instances().get(id).cloned() else {
-            return Ok(());
-        };
-        let HeldInstance {
-            client,
-            service,
-            sent,
-            ..
-        } = &*held;
-        let operation = operation("Nacos.Register", Effect::Write, Some(service));
-        let work = naming::register_if_absent(client, service, sent, &self.lifetime);
-        gate.run(client, &operation, Box::pin(work)).await
+        let mut broken = self.all();
+        broken.retain(|held| held.needs_repair.swap(false, Ordering::Relaxed));
+        let repairs = broken.iter().map(|held| self.repair_one(gate, held));
+        run_all(repairs.collect()).await
+    }
+
+    async fn repair_one(&self, gate: &Gate, held: &HeldInstance) -> Result<(), HttpError> {
+        let operation = operation("Nacos.Register", Effect::Write, Some(&held.service));
+        let work = naming::register_again(&held.client, &held.service, &held.sent, &self.lifetime);
+        gate.run(&held.client, &operation, Box::pin(work)).await
     }
 
     pub fn all(&self) -> Vec<Arc<HeldInstance>> {
@@ -144,16 +140,4 @@ impl HeldInstances {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Runs all requests to their end, some of them at a time. Returns the first error.
-pub async fn run_all(
-    requests: Vec<impl Future<Output = Result<(), HttpError>>>,
-) -> Result<(), HttpError> {
-    let mut running = stream::iter(requests).buffer_unordered(REQUESTS_AT_ONCE_MAX);
-    let mut outcome = Ok(());
-    while let Some(result) = running.next().await {
-        outcome = outcome.and(result);
-    }
-    outcome
 }

@@ -29,8 +29,7 @@ pub async fn send_clients_away(sessions: &Sessions, handle: &ApiHandle) {
             );
         }
         for session in sessions {
-            session.held.abandon();
-            session.pushes.broken.cancel();
+            session.pushes.dismissed.cancel();
         }
     }
 }

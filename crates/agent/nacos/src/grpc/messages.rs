@@ -20,6 +20,8 @@ const FAILURE: u16 = 500;
 const CONFIG_NOT_FOUND: u16 = 300;
 /// The only error code after which the clients in all languages use their own copy.
 const CONFIG_UNAVAILABLE: u16 = 400;
+/// The longest text of an error, which may quote the request.
+const MESSAGE_BYTES_MAX: usize = 2048;
 
 /// The field that every message has. A response repeats the id of its request.
 #[derive(Debug, Default, Deserialize)]
@@ -210,6 +212,8 @@ impl Responder {
     }
 
     fn failure(&self, type_name: &str, error_code: u16, message: &str) -> Bytes {
+        let end = message.floor_char_boundary(MESSAGE_BYTES_MAX);
+        let message = message.get(..end).unwrap_or_default();
         let response = Response {
             result_code: FAILURE,
             error_code,
@@ -278,5 +282,32 @@ impl Push<'_> {
             push: self,
         };
         payload::encode(type_name, &request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_registration_keeps_its_fields_and_is_refused_if_it_is_cut(
+            ip in ".{0,12}",
+            port: u16,
+            metadata in prop::collection::btree_map(".{0,6}", ".{0,6}", 0..3),
+            cut: prop::sample::Index,
+        ) {
+            let instance = json!({ "ip": ip, "port": port, "metadata": metadata, "weight": null });
+            let body = json!({ "instance": instance, "instances": null }).to_string();
+            let NamingRequest { instance, .. } = serde_json::from_str(&body).unwrap();
+            prop_assert_eq!((instance.ip, instance.port, instance.metadata), (ip, port, metadata));
+            let start = &body.as_bytes()[..cut.index(body.len())];
+            prop_assert!(serde_json::from_slice::<NamingRequest>(start).is_err());
+        }
     }
 }

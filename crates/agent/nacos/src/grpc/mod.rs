@@ -6,6 +6,7 @@
 //! long as its session: see `held`.
 
 mod calls;
+mod concurrently;
 mod connection;
 mod held;
 mod isolation;

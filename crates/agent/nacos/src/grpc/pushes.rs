@@ -1,10 +1,12 @@
-//! Sends pushes on a connection's stream, and waits for their acknowledgements.
+//! Sends pushes on a connection's stream, and waits for their acknowledgements. It also limits the
+//! memory that a client holds by not reading.
 //!
 //! Clients do not poll, so a lost push would never be repaired. If one is not acknowledged, the
 //! connection is therefore closed. The client then reconnects, and gets everything again.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,17 +14,36 @@ use h2::SendStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tribune_base::clock::wall_ms;
+use tribune_http_server::memory::held;
 
 use super::messages::Push;
 
 /// How long a client may take to acknowledge a push. Nacos drops a silent client after this time.
 const ACK_TIME_MAX: Duration = Duration::from_secs(25);
+/// A connection is closed if more than this waits to be sent to its client.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]
 pub struct Pushes {
     state: Mutex<State>,
-    /// Cancelled when the connection must be closed.
+    unsent_bytes: Arc<AtomicUsize>,
+    /// Cancelled when the client has failed. The connection is closed, and its instances removed.
     pub broken: CancellationToken,
+    /// Cancelled when the client must connect again. Its instances stay registered meanwhile.
+    pub dismissed: CancellationToken,
+}
+
+/// Counts a frame as unsent, until the connection drops it.
+struct Unsent {
+    total: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -30,6 +51,7 @@ struct State {
     /// `None` until the client has opened its stream.
     stream: Option<SendStream<Bytes>>,
     last_id: u64,
+    last_time_ms: u64,
     unacknowledged: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
@@ -51,7 +73,8 @@ impl Pushes {
     /// Sends a push that clients do not acknowledge.
     pub fn announce(&self, push: &Push<'_>) {
         let no_id = 0;
-        self.state().send(push.encode(no_id));
+        let frame = self.counted(push.encode(no_id));
+        self.state().send(frame);
     }
 
     /// Sends a push at once. The future completes when the client has acknowledged it. A caller
@@ -64,12 +87,29 @@ impl Pushes {
         // The subscription of an earlier push may have ended before its acknowledgement.
         state.unacknowledged.retain(|_, sender| !sender.is_closed());
         state.unacknowledged.insert(id, sender);
-        state.send(push.encode(id));
+        state.send(self.counted(push.encode(id)));
         async move {
             if timeout(ACK_TIME_MAX, acknowledged).await.is_err() {
                 self.broken.cancel();
             }
         }
+    }
+
+    /// Counts a push or a response against the limit for unsent bytes.
+    pub fn counted(&self, frame: Bytes) -> Bytes {
+        let (total, bytes) = (self.unsent_bytes.clone(), frame.len());
+        if total.fetch_add(bytes, Ordering::Relaxed) > UNSENT_BYTES_MAX {
+            self.broken.cancel();
+        }
+        held(frame, Unsent { total, bytes })
+    }
+
+    /// Returns the time for a list of instances. It is higher than that of each earlier list on
+    /// this connection.
+    pub fn next_time_ms(&self) -> u64 {
+        let mut state = self.state();
+        state.last_time_ms = wall_ms().max(state.last_time_ms + 1);
+        state.last_time_ms
     }
 
     pub fn acknowledge(&self, request_id: &str) {
@@ -91,5 +131,29 @@ impl State {
             let is_last = false;
             let _ = stream.send_data(frame, is_last);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frames_that_pile_up_close_the_connection() {
+        let pushes = Pushes::default();
+        let frame = Bytes::from(vec![0; UNSENT_BYTES_MAX / 4]);
+        for _ in 0..8 {
+            drop(pushes.counted(frame.clone()));
+        }
+        assert!(!pushes.broken.is_cancelled());
+        let _unsent: Vec<_> = (0..8).map(|_| pushes.counted(frame.clone())).collect();
+        assert!(pushes.broken.is_cancelled());
+    }
+
+    #[test]
+    fn lists_in_the_same_millisecond_get_rising_times() {
+        let pushes = Pushes::default();
+        let times: Vec<u64> = (0..100).map(|_| pushes.next_time_ms()).collect();
+        assert!(times.is_sorted_by(|earlier, later| earlier < later));
     }
 }

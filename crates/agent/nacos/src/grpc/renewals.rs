@@ -2,19 +2,23 @@
 //! heartbeats. If an instance has vanished from the catalog, as after an outage or a restore, the
 //! agent registers it again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use tribune_http_api::HttpError;
 use tribune_registry::{Effect, Gate, instances};
 use tribune_state::Caller;
 
-use super::held::{HeldInstance, run_all};
+use super::concurrently::run_all;
+use super::held::HeldInstance;
 use super::session::{Session, Sessions};
 use crate::names::ServiceKey;
 use crate::naming::operation;
+use crate::watches::has_unknown_token;
 
 /// The pause between two renewals. Several in a row may fail before a lease ends.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
@@ -27,6 +31,25 @@ type Renewal = [(Arc<HeldInstance>, Arc<Session>)];
 
 /// Renews the instances of all connections. Never returns.
 pub async fn keep_renewing(sessions: &Sessions, gate: &Gate) {
+    // Repairs are writes, and may take long. They must not hold up the renewals of other instances.
+    let repairs_are_due = Notify::new();
+    tokio::join!(
+        renew_in_rounds(sessions, gate, &repairs_are_due),
+        repair_when_due(sessions, gate, &repairs_are_due),
+    );
+}
+
+async fn repair_when_due(sessions: &Sessions, gate: &Gate, repairs_are_due: &Notify) {
+    loop {
+        repairs_are_due.notified().await;
+        let sessions = sessions.all();
+        let repairs = sessions.iter().map(|session| session.held.repair(gate));
+        // The gate reports a failure, and the next renewal asks for the repair again.
+        let _ = run_all(repairs.collect()).await;
+    }
+}
+
+async fn renew_in_rounds(sessions: &Sessions, gate: &Gate, repairs_are_due: &Notify) {
     loop {
         sleep(RENEWAL_PAUSE).await;
         let mut groups: HashMap<(Caller, ServiceKey), Vec<_>> = HashMap::new();
@@ -39,7 +62,7 @@ pub async fn keep_renewing(sessions: &Sessions, gate: &Gate) {
         let mut renewals = Vec::new();
         for group in groups.values() {
             for renewal in group.chunks(RENEWAL_INSTANCES_MAX) {
-                renewals.push(renew(gate, renewal));
+                renewals.push(renew(gate, renewal, repairs_are_due));
             }
         }
         // The gate reports a failure, and the next round tries again.
@@ -47,7 +70,7 @@ pub async fn keep_renewing(sessions: &Sessions, gate: &Gate) {
     }
 }
 
-async fn renew(gate: &Gate, renewal: &Renewal) -> Result<(), HttpError> {
+async fn renew(gate: &Gate, renewal: &Renewal, repairs_are_due: &Notify) -> Result<(), HttpError> {
     let Some((first, _)) = renewal.first() else {
         return Ok(());
     };
@@ -55,13 +78,20 @@ async fn renew(gate: &Gate, renewal: &Renewal) -> Result<(), HttpError> {
     let ids = renewal.iter().map(|(held, _)| held.id.clone()).collect();
     let operation = operation("Nacos.Renew", Effect::Renewal, Some(&first.service));
     let work = Box::pin(instances::renew(&first.client, &name, ids));
-    let missing = gate.run(&first.client, &operation, work).await?;
-
-    let mut repairs = Vec::new();
-    for (held, session) in renewal {
-        if missing.contains(&held.id) {
-            repairs.push(session.held.repair(gate, &held.id));
+    let result = gate.run(&first.client, &operation, work).await;
+    if result.as_ref().is_err_and(has_unknown_token) {
+        // After reconnecting, the clients register with the token that they have by then.
+        for (_, session) in renewal {
+            session.pushes.dismissed.cancel();
         }
     }
-    run_all(repairs).await
+
+    let missing: BTreeSet<_> = result?.into_iter().collect();
+    for (held, _) in renewal {
+        if missing.contains(&held.id) {
+            held.needs_repair.store(true, Ordering::Relaxed);
+            repairs_are_due.notify_one();
+        }
+    }
+    Ok(())
 }

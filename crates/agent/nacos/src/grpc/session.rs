@@ -14,7 +14,7 @@ use tribune_http_api::HttpError;
 use super::held::HeldInstances;
 use super::messages::Push;
 use super::pushes::Pushes;
-use crate::listeners::{Listener, SpelledKey};
+use crate::listeners::{Listener, SpelledKey, TokenIsGone};
 use crate::names::ServiceKey;
 use crate::naming::{HostFilter, ServiceList};
 use crate::watches::Watch;
@@ -22,7 +22,7 @@ use crate::watches::Watch;
 /// The most services and configurations that one connection may follow.
 const INTERESTS_MAX: usize = 10_000;
 /// A subscriber gets the list once more after this time, even without a change. Some clients ignore
-/// the response to a subscription, and in others it could overwrite a push that has overtaken it.
+/// the response to a subscription, and others let a late response overwrite a newer push.
 const FIRST_PUSH_DELAY: Duration = Duration::from_millis(500);
 /// A client that has not fetched a changed configuration after this time is told again. Some
 /// clients overlook a push that arrives while they are fetching the version before.
@@ -148,7 +148,8 @@ async fn push_lists(
         tokio::select! {
             changed = watch.changed() => {
                 if changed.is_err() {
-                    return;
+                    // The token is gone. After reconnecting, the client logs in again.
+                    return pushes.dismissed.cancel();
                 }
             }
             () = sleep_until(first_push_at), if is_first_push_due => is_first_push_due = false,
@@ -160,7 +161,7 @@ async fn push_lists(
             namespace: &service.scope.namespace,
             group_name: &service.scope.group,
             service_name: &service.name,
-            service_info: list.info(&service, &filter),
+            service_info: list.info(&service, &filter, pushes.next_time_ms()),
         });
         drop(list);
         acknowledged.await;
@@ -175,9 +176,13 @@ async fn push_changes(
     mut fetched: watch::Receiver<String>,
 ) {
     loop {
-        let is_outdated = listener.is_outdated;
+        let is_outdated = !listener.has_fetched;
         tokio::select! {
-            () = listener.next_change() => {}
+            change = listener.next_change() => {
+                if let Err(TokenIsGone) = change {
+                    return pushes.dismissed.cancel();
+                }
+            }
             () = sleep(REMINDER_PAUSE), if is_outdated => {}
             Ok(()) = fetched.changed() => {
                 listener.note_fetched(&fetched.borrow_and_update());

@@ -1,8 +1,10 @@
 //! The routes of Nacos 1 for configurations.
 
+use std::future::pending;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -12,10 +14,10 @@ use tribune_http_server::Reply;
 use tribune_registry::{Client, Effect};
 
 use super::Call;
+use crate::Nacos;
 use crate::configs::{self, Publication, operation};
-use crate::listeners::{self, LISTENS_MAX, Listen, SpelledKey};
+use crate::listeners::{self, LISTENS_MAX, Listen, Listener, SpelledKey};
 use crate::names::ConfigKey;
-use crate::{Nacos, watches};
 
 /// In the list of a listener, these end a name and an entry.
 const NAME_END: char = '\u{2}';
@@ -28,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 pub async fn get(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let key = key(nacos, client, call)?;
     let operation = operation("Nacos.GetConfig", Effect::Read, Some(&key));
-    let work = watches::current(client, &key);
+    let work = configs::get(client, &key);
     let Some(config) = nacos.gate.run(client, &operation, Box::pin(work)).await? else {
         return Ok(Reply::text(StatusCode::NOT_FOUND, "no such configuration"));
     };
@@ -67,21 +69,12 @@ pub async fn remove(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply
 pub async fn listen(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let listens = parse_listens(call.get("Listening-Configs"))?;
     let application = call.request.header("Client-AppName");
-    let (mut listeners, mut changed) = nacos
-        .listeners
-        .start(&nacos.gate, client, application, listens)
-        .await?;
+    let (mut listeners, mut changed) = nacos.listeners.start(client, application, listens).await?;
     if changed.is_empty() {
         // The client cancels this request by closing its connection.
         call.request.transfer.set_awaits_answer(false);
-        let changes = listeners.iter_mut().map(|listener| {
-            Box::pin(async {
-                listener.next_change().await;
-                listener.spelled.clone()
-            })
-        });
         tokio::select! {
-            (spelled, ..) = select_all(changes) => changed.push(spelled),
+            spelled = first_change(&mut listeners) => changed.extend(spelled),
             () = sleep(wait_time(call)) => {}
             () = client.api.lifecycle.ending.cancelled() => {}
         }
@@ -89,11 +82,25 @@ pub async fn listen(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply
     Ok(Reply::text(StatusCode::OK, format_changes(&changed)))
 }
 
+/// Waits until a configuration changes, and returns its names. Returns `None` if the token is gone,
+/// which the client learns from its next request.
+async fn first_change(listeners: &mut [Listener]) -> Option<SpelledKey> {
+    let changes = listeners.iter_mut().map(|listener| async {
+        listener.next_change().await.ok()?;
+        Some(listener.spelled.clone())
+    });
+    match changes.collect::<FuturesUnordered<_>>().next().await {
+        Some(change) => change,
+        None => pending().await,
+    }
+}
+
 fn key(nacos: &Nacos, client: &Client, call: &Call) -> Result<ConfigKey, HttpError> {
     let beta_ips = call.request.header("betaIps");
-    let variant = configs::variant(call.get("tag"), beta_ips, call.get("encryptedDataKey"));
-    if let Some(variant) = variant {
-        return Err(nacos.unsupported.refuse(variant, client.address));
+    let feature =
+        configs::unsupported_feature(call.get("tag"), beta_ips, call.get("encryptedDataKey"));
+    if let Some(feature) = feature {
+        return Err(nacos.unsupported.refuse(feature, client.address));
     }
     let (tenant, group) = (call.get("tenant"), call.get("group"));
     Ok(ConfigKey::new(tenant, group, call.get("dataId"))?)

@@ -13,7 +13,7 @@ use tribune_http_api::{Api, HttpError};
 use tribune_http_server::Reply;
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::TYPE_JSON_UTF8;
-use tribune_registry::http::{HttpProtocol, HttpRequest};
+use tribune_registry::http::{HttpProtocol, HttpRequest, parse_form};
 use tribune_registry::{Client, Effect, Operation, reads};
 
 use crate::Nacos;
@@ -44,7 +44,7 @@ impl HttpProtocol for Nacos {
         request: HttpRequest,
     ) -> BoxFuture<'_, Result<Reply, HttpError>> {
         Box::pin(async move {
-            let call = Call::new(request);
+            let call = Call::new(request)?;
             let client = Client::new(api, call.secret(), call.request.transfer.address());
             route(self, &client, &call).await.map_err(for_clients)
         })
@@ -108,9 +108,9 @@ fn for_clients(mut error: HttpError) -> HttpError {
 }
 
 impl Call {
-    fn new(request: HttpRequest) -> Call {
-        let form = Params::parse(&String::from_utf8_lossy(&request.body));
-        Call { request, form }
+    fn new(request: HttpRequest) -> Result<Call, HttpError> {
+        let form = parse_form(&request.body)?;
+        Ok(Call { request, form })
     }
 
     /// Returns a parameter, or an empty string if it is absent.

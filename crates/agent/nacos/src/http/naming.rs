@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use serde::Serialize;
+use tribune_base::clock::wall_ms;
 use tribune_http_api::HttpError;
 use tribune_http_server::Reply;
 use tribune_registry::{Client, Effect, instances, lenient, reads};
 
 use super::{Call, json};
+use crate::Nacos;
 use crate::instance::{Lifetime, SentInstance, beat_interval_ms};
 use crate::names::{Scope, ServiceKey};
 use crate::naming::{self, HostFilter, Page, operation};
-use crate::{Nacos, watches};
 
 /// The codes in the answer to a heartbeat. The second makes the client register again.
 const BEAT_ACCEPTED: u32 = 10_200;
@@ -60,7 +61,7 @@ pub async fn deregister(nacos: &Nacos, client: &Client, call: &Call) -> Result<R
     let id = instance(call)?.id(&service);
     let lifetime = lifetime(call)?;
     let operation = operation("Nacos.Deregister", Effect::Write, Some(&service));
-    let work = naming::deregister(client, &id, &lifetime);
+    let work = naming::deregister(client, &service, &id, |stored| *stored == lifetime);
     nacos.gate.run(client, &operation, Box::pin(work)).await?;
     Ok(ok())
 }
@@ -84,7 +85,7 @@ pub async fn beat(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, 
         BEAT_ACCEPTED
     } else if is_described {
         let registration = operation("Nacos.Register", Effect::Write, Some(&service));
-        let work = naming::register_if_absent(client, &service, &sent, &Lifetime::Heartbeats);
+        let work = naming::register_again(client, &service, &sent, &Lifetime::Heartbeats);
         nacos
             .gate
             .run(client, &registration, Box::pin(work))
@@ -102,14 +103,13 @@ pub async fn beat(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, 
 
 pub async fn instances(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let service = service(call)?;
-    let filter = HostFilter {
-        clusters: call.get("clusters").to_owned(),
-        is_healthy_only: call.parsed("healthyOnly")?.unwrap_or(false),
-    };
+    let is_healthy_only = call.parsed("healthyOnly")?.unwrap_or(false);
+    let filter = HostFilter::new(call.get("clusters"), is_healthy_only)?;
     let operation = operation("Nacos.Instances", Effect::Read, Some(&service));
-    let work = watches::current(client, &service);
+    let work = naming::list(client, &service);
     let list = nacos.gate.run(client, &operation, Box::pin(work)).await?;
-    let mut info = list.info(&service, &filter);
+    let mut info = list.info(&service, &filter, wall_ms());
+    // Clients of version 1 expect the form GROUP@@NAME here.
     info.name = service.grouped_name();
     Ok(json(&info))
 }

@@ -142,7 +142,7 @@ fn head_request(url: Url<'_>, headers: &[String]) -> Result<String, Failure> {
     );
     for header in headers {
         let is_valid = header.split_once(':').is_some_and(|(name, value)| {
-            name.parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok()
+            name.parse::<HeaderName>().is_ok() && HeaderValue::from_bytes(value.as_bytes()).is_ok()
         });
         if !is_valid {
             return Err(Failure::text("A header must have the form NAME: VALUE"));

@@ -282,7 +282,10 @@ mod tests {
     fn ca(name: &str) -> rcgen::Issuer<'static, KeyPair> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
-        rcgen::Issuer::new(params, KeyPair::generate().unwrap())
+        rcgen::Issuer::new(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        )
     }
 
     fn params(name: &str) -> CertificateParams {
@@ -292,7 +295,12 @@ mod tests {
     }
 
     fn signed(params: &CertificateParams, ca: &rcgen::Issuer<'_, KeyPair>) -> ServerCertificate {
-        let certificate = params.signed_by(&KeyPair::generate().unwrap(), ca).unwrap();
+        let certificate = params
+            .signed_by(
+                &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+                ca,
+            )
+            .unwrap();
         let chain = [certificate.der().clone()];
         ServerCertificate::parse(&chain, &NAME.try_into().unwrap()).unwrap()
     }

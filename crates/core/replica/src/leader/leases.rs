@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, agentless};
+use tribune_state::catalog::{CheckRow, agentless};
 use tribune_state::deadlines::Deadlines;
 use tribune_state::ids::{ServiceId, ServiceName};
+use tribune_state::txn::TxnCommand;
 use tribune_state::{Command, Event, View};
 
 use crate::effect::Notice;
@@ -25,6 +26,9 @@ pub(crate) struct Leases {
     deadlines: Deadlines<ServiceId>,
     /// The instances whose removal has been proposed. It is too late to renew their leases.
     ending: BTreeSet<ServiceId>,
+    /// The instances that a restore has brought back. Their rows may be out of date, so their
+    /// clients must register again instead of renewing.
+    restored: BTreeSet<ServiceId>,
     /// The leases that have ended since the last call of `take_notices`.
     notices: Vec<Notice>,
 }
@@ -49,12 +53,19 @@ impl Leases {
             Event::Service {
                 node, id, removed, ..
             } if *removed && agentless::is_node(node) => self.after_removal(now, view, id),
-            Event::Reset | Event::Restored => self.restart_all(now, view),
+            Event::Reset => self.restart_all(now, view),
+            Event::Restored => {
+                self.restart_all(now, view);
+                let node = agentless::NODE.into();
+                let checks = view.catalog().checks_on(&node);
+                self.restored = checks.map(|check| check.service_id.clone()).collect();
+            }
             _ => {}
         }
     }
 
-    /// Renews the leases of these instances of `service`. Returns the instances that have none.
+    /// Renews the leases of these instances of `service`. Returns the instances that must register
+    /// again.
     pub fn renew(
         &mut self,
         now: Duration,
@@ -69,7 +80,7 @@ impl Leases {
                 .filter(|check| check.service_name == *service)
                 .and_then(|check| agentless::lease_duration(check));
             match duration {
-                Some(duration) if !self.ending.contains(id) => {
+                Some(duration) if !self.ending.contains(id) && !self.restored.contains(id) => {
                     self.deadlines.set(id.clone(), now + duration);
                 }
                 _ => missing.push(id.clone()),
@@ -78,7 +89,8 @@ impl Leases {
         missing
     }
 
-    /// Returns the command that removes the instances whose leases have ended, if there are any.
+    /// Returns the command that removes the instances whose leases have ended, if there are any. It
+    /// fails if one of them has just registered again, and the others are then tried again later.
     pub fn tick(&mut self, now: Duration, view: &View) -> Option<Command> {
         let mut removals = Vec::new();
         while removals.len() < REMOVALS_PER_ENTRY_MAX
@@ -94,16 +106,13 @@ impl Leases {
             if is_first_attempt {
                 self.notices.push(Notice::LeaseEnded(check.clone()));
             }
-            removals.push(CatalogCommand::Deregister(Deregister {
-                node: agentless::NODE.into(),
-                service_id: Some(id),
-                check_id: None,
-            }));
+            removals.push(agentless::removal(check));
         }
         if removals.is_empty() {
             return None;
         }
-        Some(Command::Catalog(CatalogCommand::Batch(removals)))
+        let ops = removals.into_iter().flatten().collect();
+        Some(Command::Txn(TxnCommand { ops }))
     }
 
     /// Returns what the log should say about the leases that have ended.
@@ -114,6 +123,7 @@ impl Leases {
     fn start(&mut self, now: Duration, check: &CheckRow) {
         if let Some(duration) = agentless::lease_duration(check) {
             self.ending.remove(&check.service_id);
+            self.restored.remove(&check.service_id);
             self.deadlines.set(check.service_id.clone(), now + duration);
         }
     }
@@ -122,6 +132,7 @@ impl Leases {
     /// a new lease if the instance has registered again.
     fn after_removal(&mut self, now: Duration, view: &View, id: &ServiceId) {
         self.ending.remove(id);
+        self.restored.remove(id);
         self.deadlines.remove(id);
         if let Some(check) = lease_check(view, id) {
             self.start(now, check);

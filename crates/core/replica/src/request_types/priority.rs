@@ -5,6 +5,7 @@
 
 use tribune_state::catalog::CatalogCommand;
 use tribune_state::session::SessionCommand;
+use tribune_state::txn::{TxnOp, Verb};
 use tribune_state::{Command, Query, Source};
 
 use super::{Consistency, LeaderWork, Read, Signal};
@@ -52,6 +53,7 @@ impl Priority {
         let is_essential = match command {
             Command::Session(command) => matches!(command, SessionCommand::Destroy(_)),
             Command::Catalog(command) => source == Source::Agent || only_deregisters(command),
+            Command::Txn(txn) => txn.ops.iter().all(is_deregistration),
             // System commands change the members of the cluster and its settings.
             Command::System(_) => true,
             _ => false,
@@ -129,6 +131,14 @@ pub(crate) fn only_deregisters(command: &CatalogCommand) -> bool {
     }
 }
 
+fn is_deregistration(op: &TxnOp) -> bool {
+    matches!(
+        op,
+        TxnOp::Service(Verb::Delete | Verb::DeleteCas, ..)
+            | TxnOp::Check(Verb::Delete | Verb::DeleteCas, _)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use tribune_state::catalog::{Catalog, Deregister, Neighbourhood, NodeRow, Register};
@@ -203,8 +213,11 @@ mod tests {
         };
         let register = Command::Catalog(CatalogCommand::Register(register.into()));
         let deregister = Command::Catalog(CatalogCommand::Deregister(Deregister::default()));
+        let ops = vec![TxnOp::Check(Verb::DeleteCas, Box::default())];
+        let removal = Command::Txn(tribune_state::txn::TxnCommand { ops });
         assert_eq!(Priority::of_write(&register, Source::Http), Priority::Write);
         for priority in [
+            Priority::of_write(&removal, Source::Http),
             Priority::of_signal(&Signal::SessionRenew(id)),
             Priority::of_write(&Command::Session(SessionCommand::Destroy(id)), Source::Http),
             Priority::of_write(&deregister, Source::Http),

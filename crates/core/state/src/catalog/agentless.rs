@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tribune_api::duration::{self, GoDuration};
 
-use super::rows::{CheckRow, NodeRow};
+use super::rows::{CheckRow, NodeRow, ServiceRow};
 use crate::ids::{CheckId, NodeName, ServiceId};
+use crate::txn::{TxnOp, Verb};
 
 /// The node of all agentless instances.
 pub const NODE: &str = "tribune-agentless";
@@ -47,4 +48,17 @@ pub fn lease_duration(check: &CheckRow) -> Option<Duration> {
     }
     let nanos = duration::parse(&check.timeout).ok()?;
     Some(GoDuration(nanos).to_std())
+}
+
+/// Returns the operations that remove the instance of `check`, unless that check has changed.
+pub fn removal(check: &CheckRow) -> [TxnOp; 2] {
+    let service = ServiceRow {
+        id: check.service_id.clone(),
+        service: check.service_name.clone(),
+        ..ServiceRow::default()
+    };
+    [
+        TxnOp::Check(Verb::DeleteCas, Box::new(check.clone())),
+        TxnOp::Service(Verb::Delete, NODE.into(), Box::new(service)),
+    ]
 }

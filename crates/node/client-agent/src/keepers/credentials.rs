@@ -77,10 +77,7 @@ impl KeeperCredentials {
         data_dir: Option<PathBuf>,
     ) -> Result<KeeperCredentials, ClusterError> {
         // `ClusterError` has no variant for this failure. `Overloaded` makes the caller retry soon.
-        let generated =
-            rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
-        let certificate = generated.cert.der().to_vec();
-        let key = generated.signing_key.serialize_der();
+        let (certificate, key) = self_signed().map_err(|_| ClusterError::Overloaded)?;
         let call = agent.call(ServerCall::KeeperNote(hash(&certificate)), caller);
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
@@ -230,6 +227,13 @@ fn hash(certificate: &[u8]) -> [u8; 32] {
         .as_ref()
         .try_into()
         .unwrap_or_default()
+}
+
+/// Returns a new certificate without a name, and its key, both in DER.
+fn self_signed() -> Result<(Vec<u8>, Vec<u8>), rcgen::Error> {
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let certificate = rcgen::CertificateParams::default().self_signed(&key)?;
+    Ok((certificate.der().to_vec(), key.serialize_der()))
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ fn of_a_request_only_the_key_enters_the_certificate() {
     let root = root_of(CLUSTER);
     let check = |case: &str, change: fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         change(&mut params);
         let signed = sign_for_web(&root, params.serialize_request(&key).unwrap().der()).unwrap();
 

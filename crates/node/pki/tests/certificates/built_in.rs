@@ -259,7 +259,14 @@ fn a_service_is_no_agent_even_if_its_root_is_trusted() {
             valid_for: Duration::from_hours(1),
             ..LeafSpec::default()
         };
-        let leaf = der_of(&signer.sign(&spec, &KeyPair::generate().unwrap()).unwrap());
+        let leaf = der_of(
+            &signer
+                .sign(
+                    &spec,
+                    &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+                )
+                .unwrap(),
+        );
         verify_chain(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
     };
     assert_eq!(
@@ -274,7 +281,7 @@ fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
     let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
     wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let signing_request = wish
-        .serialize_request(&KeyPair::generate().unwrap())
+        .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
         .unwrap();
     let signed = |name: &str| {
         let request = CertificateRequest {

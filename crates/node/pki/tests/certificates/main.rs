@@ -66,7 +66,7 @@ struct TestCertificate {
 
 impl TestCertificate {
     fn self_signed(params: CertificateParams) -> TestCertificate {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let der = params.self_signed(&key).unwrap().der().clone();
         TestCertificate { params, key, der }
     }
@@ -76,7 +76,7 @@ impl TestCertificate {
     }
 
     fn sign(&self, params: CertificateParams) -> TestCertificate {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let issuer = Issuer::from_params(&self.params, &self.key);
         let der = params.signed_by(&key, &issuer).unwrap().der().clone();
         TestCertificate { params, key, der }

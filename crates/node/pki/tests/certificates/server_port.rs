@@ -568,7 +568,9 @@ fn a_cross_signature_from_the_future_locks_no_agent_out() {
     early.distinguished_name = DistinguishedName::new();
     let root_name = CertificateInfo::parse(&leaf).unwrap().issuer;
     early.distinguished_name.push(DnType::CommonName, root_name);
-    let early = early.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    let early = early
+        .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+        .unwrap();
     let chain = [leaf, early.der().clone()];
 
     let settings = PortTlsSettings {

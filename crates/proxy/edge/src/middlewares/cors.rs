@@ -55,7 +55,7 @@ fn allow_origin(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderM
     let origin = origin.and_then(|origin| origin.to_str().ok());
     let allowed = cors.allowed_origin(origin.unwrap_or_default());
     let allowed = allowed.filter(|allowed| !allowed.is_empty());
-    if let Some(Ok(value)) = allowed.map(HeaderValue::from_str) {
+    if let Some(Ok(value)) = allowed.map(str::as_bytes).map(HeaderValue::from_bytes) {
         set(headers, ACCESS_CONTROL_ALLOW_ORIGIN, value);
     }
     if cors.allows_credentials {
@@ -66,7 +66,7 @@ fn allow_origin(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderM
 
 fn set_list(headers: &mut HeaderMap, name: HeaderName, items: &[String]) {
     if !items.is_empty()
-        && let Ok(value) = HeaderValue::try_from(items.join(","))
+        && let Ok(value) = HeaderValue::try_from(items.join(",").into_bytes())
     {
         set(headers, name, value);
     }

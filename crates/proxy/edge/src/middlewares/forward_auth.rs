@@ -311,7 +311,7 @@ fn try_parse(server: &AuthServer) -> Option<(Url<'_>, Endpoint)> {
         login.map(|login| STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>()));
     let endpoint = Endpoint {
         target: url.target().parse().ok()?,
-        host: url.host.parse().ok()?,
+        host: url.host.as_bytes().try_into().ok()?,
         authorization: credentials.and_then(|encoded| format!("Basic {encoded}").parse().ok()),
     };
     Some((url, endpoint))

@@ -39,7 +39,7 @@ impl ClientCertificate {
         let (_, leaf) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
         Some(ClientCertificate {
             chain: chain.to_vec(),
-            subject: subject::text(leaf.subject()).try_into().ok()?,
+            subject: subject::text(leaf.subject()).into_bytes().try_into().ok()?,
             not_after_s: leaf.validity().not_after.timestamp(),
             verdict: RefCell::new(Verdict {
                 cas: cas.clone(),

@@ -76,7 +76,9 @@ mod tests {
         params
             .distinguished_name
             .push(DnType::CommonName, "#zoë\r\n ");
-        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate = params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate.der()).unwrap();
         assert_eq!(
             text(parsed.subject()),

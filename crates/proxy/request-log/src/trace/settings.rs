@@ -82,7 +82,7 @@ impl Collector {
     pub fn set_header(&mut self, name: &str, value: &str) -> Result<(), SetupError> {
         let invalid = || SetupError::Header(name.to_owned());
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
-        let value = HeaderValue::from_str(value).map_err(|_| invalid())?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         self.headers
             .try_insert(name, value)
             .map(drop)

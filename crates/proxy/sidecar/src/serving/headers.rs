@@ -88,7 +88,9 @@ impl HeaderChanges {
 impl Change {
     fn adding(name: HeaderName, value: &str) -> Option<Change> {
         Some(match &*template::parse(value) {
-            [Part::Text(text)] => Change::Fixed(HeaderChange::Append(name, text.parse().ok()?)),
+            [Part::Text(text)] => {
+                Change::Fixed(HeaderChange::Append(name, text.as_bytes().try_into().ok()?))
+            }
             parts => Change::Fill(name, parts.to_vec()),
         })
     }

@@ -130,7 +130,7 @@ fn location_of(head: &Parts) -> String {
 
 /// Builds a redirect to the path and the query of this request.
 fn redirect_to(head: &Parts) -> Result<Reply, Refusal> {
-    let location = HeaderValue::try_from(location_of(head))
+    let location = HeaderValue::try_from(location_of(head).into_bytes())
         .map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, "the mesh rejects escaped slashes"))?;
     let text = "the path has escaped slashes: repeat the request at its Location\n";
     Ok(Reply::text(StatusCode::TEMPORARY_REDIRECT, text).with_header(LOCATION, location))

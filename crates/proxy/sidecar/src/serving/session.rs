@@ -125,7 +125,7 @@ impl Connection {
         } = peer;
         let caller_header = identity
             .as_ref()
-            .and_then(|id| format!("URI={id}").try_into().ok());
+            .and_then(|id| format!("URI={id}").into_bytes().try_into().ok());
         let caller = identity.unwrap_or_default().service;
         let mut plan_changes = listener.virtual_hosts.subscribe();
         // A new connection starts with a placeholder intention that denies everything. Mark the

@@ -43,7 +43,10 @@ fn authority(name: &str) -> Result<Issuer> {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Ok(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?)
+    Ok(CertifiedIssuer::self_signed(
+        params,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    )?)
 }
 
 fn leaf(folder: &Path, file: &str, name: &str, hosts: &[&str], issuer: &Issuer) -> Result<()> {
@@ -54,7 +57,7 @@ fn leaf(folder: &Path, file: &str, name: &str, hosts: &[&str], issuer: &Issuer) 
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = params.signed_by(&key, issuer)?;
     put(folder, &format!("{file}.crt"), &certificate.pem())?;
     put(folder, &format!("{file}.key"), &key.serialize_pem())

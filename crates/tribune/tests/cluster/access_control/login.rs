@@ -17,7 +17,7 @@ pub struct Issuer(pub rcgen::KeyPair);
 
 impl Issuer {
     pub fn new() -> Issuer {
-        Issuer(rcgen::KeyPair::generate().expect("a key"))
+        Issuer(rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
     }
 
     pub(super) fn trust(&self, root: &User) {

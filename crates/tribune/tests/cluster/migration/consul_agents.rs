@@ -179,7 +179,7 @@ fn a_certificate_from_auto_encrypt_opens_no_channel_of_servers() {
     let config = format!("{SERVES}{tls}auto_encrypt {{ allow_tls = true }}");
     let command = crate::server(&ca.join("data")).config(&config);
     let mut server = crate::start(&command);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     let uri = "spiffe://dummy.trustdomain/agent/client/dc/dc1/id/a"
         .try_into()

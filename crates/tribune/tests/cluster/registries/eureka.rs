@@ -21,7 +21,12 @@ impl Registry {
     }
 
     fn register(&self, app: &str, lease_s: u32) -> Answer {
+        self.register_as(app, app, lease_s)
+    }
+
+    fn register_as(&self, app: &str, virtual_addresses: &str, lease_s: u32) -> Answer {
         let instance = json!({ "instance": {
+            "vipAddress": virtual_addresses,
             "instanceId": "one", "app": app, "hostName": "h", "ipAddr": "10.0.0.1",
             "port": { "$": 80, "@enabled": "true" }, "dataCenterInfo": { "name": "MyOwn" },
             "leaseInfo": { "durationInSecs": lease_s },
@@ -111,4 +116,73 @@ fn a_snapshot_for_consul_leaves_the_instances_out_and_says_so() {
     assert!(output.status.success(), "{errors}");
     let loss = r#"clients are left out: service "eureka:orders:one""#;
     assert!(errors.contains(loss), "{errors}");
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_token_cannot_take_the_traffic_of_another_service() {
+    let registry = Registry::start();
+    assert_eq!(
+        registry.register_as("orders", "orders,billing", 90).status,
+        403
+    );
+    assert_eq!(registry.register_as("orders", "Orders", 90).status, 204);
+
+    // Consul's API could otherwise write a record with any virtual address.
+    let mut check = registry.get("health/checks/orders")[0].clone();
+    check["Node"] = json!("Tribune-Agentless");
+    let registration = json!({ "Node": check["Node"], "SkipNodeUpdate": true, "Check": check });
+    let transaction = json!([{ "Check": { "Verb": "set", "Check": check } }]);
+    for (route, body) in [("catalog/register", registration), ("txn", transaction)] {
+        assert_eq!(registry.send(APP_TOKEN, "PUT", route, &body).status, 403);
+    }
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_missing_permission_does_not_look_like_a_missing_instance() {
+    let registry = Registry::start();
+    registry.register("orders", 90);
+    let token = registry.create_token("nodes", r#"node_prefix "" { policy = "read" }"#);
+    assert_eq!(
+        registry
+            .eureka(&token, "DELETE", "apps/ORDERS/one", None)
+            .status,
+        403
+    );
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn rate_limits_spare_heartbeats_and_deregistrations() {
+    let limits =
+        r#"limits { request_limits { mode = "enforcing", read_rate = 1, write_rate = 5 } }"#;
+    let registry = Registry::with_config(limits);
+    assert_eq!(registry.register("orders", 90).status, 204);
+    while registry.register("orders", 90).status != 429 {}
+    for method in ["PUT", "PUT", "PUT", "DELETE"] {
+        let answer = registry.eureka(APP_TOKEN, method, "apps/ORDERS/one", None);
+        assert_eq!(answer.status, 200, "{method}: {}", answer.text());
+    }
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn after_a_restore_an_instance_is_told_to_register_again() {
+    let registry = Registry::start();
+    registry.register("orders", 90);
+    let file = registry.directory.path().join("backup.snap");
+    for action in ["save", "restore"] {
+        let status = registry.command(&["snapshot", action]).arg(&file).status();
+        assert!(status.unwrap().success());
+    }
+    let heartbeat = || {
+        registry
+            .eureka(APP_TOKEN, "PUT", "apps/ORDERS/one", None)
+            .status
+    };
+    assert_eq!(registry.passing("orders"), ["10.0.0.1"]);
+    assert_eq!(heartbeat(), 404);
+    registry.register("orders", 90);
+    assert_eq!(heartbeat(), 200);
 }

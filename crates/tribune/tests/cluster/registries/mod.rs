@@ -6,12 +6,14 @@ mod nacos;
 mod nacos_grpc;
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, free_port};
 
-use crate::{server, temp_dir};
+use crate::{program, server, temp_dir};
 
 const MANAGEMENT_TOKEN: &str = "5d0b7c1e-3f52-4c8a-9a41-7b6f2e8d9c03";
 /// It may register `orders` in the default namespace, and use that namespace's configurations.
@@ -33,6 +35,10 @@ struct Registry {
 
 impl Registry {
     fn start() -> Registry {
+        Registry::with_config("")
+    }
+
+    fn with_config(more_config: &str) -> Registry {
         let [high, low] = free_port().to_be_bytes();
         let ip = Ipv4Addr::new(127, 92, high, low);
         let directory = temp_dir();
@@ -41,6 +47,7 @@ impl Registry {
             r#"
             eureka {{ enabled = true, address = "{ip}" }}
             nacos {{ enabled = true, address = "{ip}" }}
+            {more_config}
             audit {{ enabled = true, sink "file" {{ path = {audit_file:?} }} }}
             acl {{
               enabled = true
@@ -73,6 +80,29 @@ impl Registry {
     fn put(&self, route: &str, body: &Value) {
         let written = self.agent.put(&with_token(route), &body.to_string());
         written.expect("a write");
+    }
+
+    /// Creates a token with these rules, and returns its secret.
+    fn create_token(&self, name: &str, rules: &str) -> String {
+        self.put("acl/policy", &json!({ "Name": name, "Rules": rules }));
+        let request = json!({ "Policies": [{ "Name": name }] }).to_string();
+        let body = self.agent.put(&with_token("acl/token"), &request);
+        let token: Value = serde_json::from_str(&body.expect("a token")).expect("JSON");
+        token["SecretID"].as_str().expect("a secret").to_owned()
+    }
+
+    /// Sends a request to the HTTP API with this token.
+    fn send(&self, token: &str, method: &str, route: &str, body: &Value) -> Answer {
+        let path = format!("/v1/{route}?token={token}");
+        request(self.agent.http, method, &path, &[], Some(&body.to_string())).expect("an answer")
+    }
+
+    /// Runs a command of Tribune with the management token.
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = program(arguments);
+        command.env("CONSUL_HTTP_ADDR", self.agent.http.to_string());
+        command.env("CONSUL_HTTP_TOKEN", MANAGEMENT_TOKEN);
+        command
     }
 
     /// Returns the addresses that Consul's clients get for a service.

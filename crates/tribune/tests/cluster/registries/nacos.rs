@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use tribune_testkit::http::{Answer, request};
-use tribune_testkit::wait_until_equal;
+use tribune_testkit::{Process, wait_until_equal};
 
 use super::{APP_TOKEN, MANAGEMENT_TOKEN, Registry, texts};
 
@@ -90,6 +90,9 @@ fn the_leader_checks_a_persistent_instance() {
     let is_healthy = || Ok(registry.hosts(APP_TOKEN, "serviceName=orders")[0]["healthy"].clone());
     drop(application);
     wait_until_equal("the instance is unhealthy", &json!(false), is_healthy).unwrap();
+    let edit = format!("{route}&weight=2");
+    assert_eq!(registry.nacos(APP_TOKEN, "PUT", &edit).text(), "ok");
+    assert_eq!(registry.passing("orders"), [""; 0]);
     let _application = TcpListener::bind(address).unwrap();
     wait_until_equal("the instance is healthy", &json!(true), is_healthy).unwrap();
 }
@@ -114,4 +117,47 @@ fn only_an_absent_configuration_is_not_found() {
         registry.get("kv/nacos/public/G/app.yaml")[0]["Value"],
         "YQ=="
     );
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_publication_is_stored_whole_or_refused() {
+    let registry = Registry::start();
+    let config = "cs/configs?dataId=app&group=G";
+    let publish = |form: &str| {
+        let path = format!("/nacos/v1/{config}&accessToken={APP_TOKEN}");
+        let answer = request(registry.port(8848), "POST", &path, &[], Some(form));
+        answer.unwrap().status
+    };
+    assert_eq!(publish("content=url=jdbc:h2:mem;MODE=MySQL"), 200);
+    for form in ["content=load=80%", "content=%FF", "content=", "contents=a"] {
+        assert_eq!(publish(form), 400, "{form}");
+    }
+    let stored = registry.nacos(APP_TOKEN, "GET", config);
+    assert_eq!(stored.text(), "url=jdbc:h2:mem;MODE=MySQL");
+}
+
+#[test]
+#[ignore = "waits for a round of copying"]
+fn preload_leaves_a_moved_instance_alone_and_removes_a_vanished_copy() {
+    let (old, new) = (Registry::start(), Registry::start());
+    let send = |registry: &Registry, method, ip: &str, more: &str| {
+        let route = format!("ns/instance?serviceName=orders&ip={ip}&port=1&ephemeral=false{more}");
+        assert_eq!(registry.nacos(APP_TOKEN, method, &route).text(), "ok");
+    };
+    // With the weight 0, nothing probes these addresses.
+    send(&old, "POST", "127.0.0.2", "&weight=0");
+    send(&old, "POST", "127.0.0.3", "&weight=0");
+    send(&new, "POST", "127.0.0.2", "&weight=0&metadata=moved=yes");
+    let mut command = new.command(&["nacos", "preload"]);
+    command.arg(format!("-from=app:{APP_TOKEN}@{}", old.port(8848)));
+    command.arg(format!("-to={}", new.port(8848)));
+    let mut preload = Process::spawn("preload", &mut command, None).unwrap();
+    preload.wait_for_log("Copied 2 of 2").unwrap();
+
+    send(&old, "DELETE", "127.0.0.2", "");
+    send(&old, "DELETE", "127.0.0.3", "");
+    preload.wait_for_log("Copied 0 of 0").unwrap();
+    let hosts = new.hosts(APP_TOKEN, "serviceName=orders");
+    assert_eq!(texts(&hosts, "/metadata/moved"), ["yes"]);
 }

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tribune_testkit::wait_until_equal;
 
-use super::{APP_TOKEN, Registry, texts};
+use super::{APP_TOKEN, MANAGEMENT_TOKEN, Registry, texts};
 
 /// One connection, with its stream.
 struct Client {
@@ -200,5 +200,65 @@ fn a_listener_is_told_of_a_change_and_is_listed_as_outdated_until_it_has_it() {
         let refusal = client.call("LockOperationRequest", &json!({})).await;
         let message = "Tribune does not support LockOperationRequest";
         assert_eq!(refusal["message"], message);
+    });
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_client_can_deregister_what_its_earlier_connection_has_registered() {
+    let registry = Registry::start();
+    run(async {
+        let mut old = Client::connect(&registry).await;
+        old.register("10.0.0.1").await;
+        let request = json!({
+            "type": "deregisterInstance", "serviceName": "orders",
+            "instance": { "ip": "10.0.0.1", "port": 80 },
+        });
+        let mut new = Client::connect(&registry).await;
+        assert_eq!(
+            new.call("InstanceRequest", &request).await["resultCode"],
+            200
+        );
+        assert_eq!(registry.passing("orders"), [""; 0]);
+    });
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn one_bad_entry_does_not_stop_the_other_listeners() {
+    let registry = Registry::start();
+    registry.put("kv/nacos/public/G/app", &json!(7));
+    run(async {
+        let mut client = Client::connect(&registry).await;
+        let entries = [("", "a/b"), ("prod", "denied"), ("", "app")]
+            .map(|(tenant, data_id)| json!({ "tenant": tenant, "group": "G", "dataId": data_id }));
+        let request = json!({ "listen": true, "configListenContexts": entries });
+        let response = client.call("ConfigBatchListenRequest", &request).await;
+        assert_eq!(texts(&response["changedConfigs"], "/dataId"), ["app"]);
+
+        let request = json!({ "serviceName": "a", "subscribe": true, "clusters": "x".repeat(600) });
+        let response = client.call("SubscribeServiceRequest", &request).await;
+        assert_eq!(response["errorCode"], 400);
+    });
+    wait_until_equal("the denial is in the audit log", &true, || {
+        Ok(registry.audit_log().contains("nacos/prod/G/denied"))
+    })
+    .unwrap();
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_subscriber_whose_token_is_deleted_is_disconnected() {
+    let registry = Registry::start();
+    run(async {
+        let mut client = Client::connect(&registry).await;
+        let request = json!({ "serviceName": "orders", "subscribe": true });
+        client.call("SubscribeServiceRequest", &request).await;
+        client.await_list(&[]).await;
+        let token = registry.send(APP_TOKEN, "GET", "acl/token/self", &json!({}));
+        let token: Value = serde_json::from_str(&token.text()).unwrap();
+        let route = format!("acl/token/{}", token["AccessorID"].as_str().unwrap());
+        registry.send(MANAGEMENT_TOKEN, "DELETE", &route, &json!({}));
+        while let Some(Ok(_)) = client.pushes.stream.data().await {}
     });
 }

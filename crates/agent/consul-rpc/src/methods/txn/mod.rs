@@ -200,6 +200,8 @@ async fn run(
     let _reservation = api.budgets.reserve_answer(&transfer, reply_bytes).await?;
 
     let outcome = if operations.writes {
+        let caller = &write_options.caller;
+        tribune_operations::agentless::authorize_transaction(api, caller, &operations.ops).await?;
         let command = Command::Txn(TxnCommand {
             ops: operations.ops,
         });

@@ -233,7 +233,7 @@ fn replace_header(headers: &mut HeaderMap, name: HeaderName, value: String) {
 }
 
 fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<String>) {
-    if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
+    if let Some(Ok(value)) = value.map(String::into_bytes).map(HeaderValue::try_from) {
         headers.entry(name).or_insert(value);
     }
 }
@@ -455,7 +455,7 @@ mod tests {
     fn add(sent: &[(&'static str, &str)], is_trusted: bool) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in [&[("host", "web")], sent].concat() {
-            headers.append(name, value.parse().unwrap());
+            headers.append(name, value.as_bytes().try_into().unwrap());
         }
         add_client(
             &mut headers,

@@ -61,7 +61,7 @@ impl ViaEntry {
         };
         let this_hop = format!("{version} {}", self.name);
         let all_hops = [earlier_hops, vec![&this_hop]].concat().join(", ");
-        if let Ok(all_hops) = HeaderValue::try_from(all_hops) {
+        if let Ok(all_hops) = HeaderValue::try_from(all_hops.into_bytes()) {
             headers.insert(VIA, all_hops);
         }
         true

@@ -93,7 +93,7 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
     if parts.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
         // An HTTP/1.0 client need not send a host, but some servers reject an empty `Host` header.
         // So send the name of the service as the host.
-        if let Ok(name) = HeaderValue::try_from(&service.name) {
+        if let Ok(name) = HeaderValue::from_bytes(service.name.as_bytes()) {
             parts.headers.insert(HOST, name);
         }
     }

@@ -285,7 +285,7 @@ pub(in crate::proxy) fn rewrite_host(
     match &mut uri.authority {
         Some(authority) => *authority = host.parse().ok()?,
         None => {
-            let value = HeaderValue::from_str(host).ok()?;
+            let value = HeaderValue::from_bytes(host.as_bytes()).ok()?;
             request.headers_mut().insert(HOST, value);
         }
     }

@@ -1,0 +1,52 @@
+//! Protects the checks of agentless instances from Consul's API.
+//!
+//! Such a check holds what the clients of Eureka and Nacos are told about its instance, and can
+//! make the leader connect to an address. Those protocols validate it first. Through Consul's API,
+//! only a token that may write the node can write it.
+
+use tribune_http_api::{Api, HttpError, access};
+use tribune_state::Caller;
+use tribune_state::acl::Resource;
+use tribune_state::catalog::{Register, agentless};
+use tribune_state::ids::NodeName;
+use tribune_state::txn::{TxnOp, Verb};
+
+/// # Errors
+/// If the registration writes a protected check, and the caller may not do that.
+pub async fn authorize_registration(
+    api: &Api,
+    caller: &Caller,
+    register: &Register,
+) -> Result<(), HttpError> {
+    if register.checks.is_empty() || !is_agentless(&register.node.node) {
+        return Ok(());
+    }
+    require_node_write(api, caller).await
+}
+
+/// # Errors
+/// If the transaction writes a protected check, and the caller may not do that.
+pub async fn authorize_transaction(
+    api: &Api,
+    caller: &Caller,
+    ops: &[TxnOp],
+) -> Result<(), HttpError> {
+    let writes_protected_check = |op: &TxnOp| match op {
+        TxnOp::Check(Verb::Set | Verb::Cas, check) => is_agentless(&check.node),
+        _ => false,
+    };
+    if !ops.iter().any(writes_protected_check) {
+        return Ok(());
+    }
+    require_node_write(api, caller).await
+}
+
+/// A request may spell the node's name in any case.
+fn is_agentless(node: &NodeName) -> bool {
+    node.folded().as_str() == agentless::NODE
+}
+
+async fn require_node_write(api: &Api, caller: &Caller) -> Result<(), HttpError> {
+    let permissions = Box::pin(access::permissions(api, caller)).await?;
+    Ok(permissions.require(Resource::Node.write(agentless::NODE))?)
+}
