@@ -36,7 +36,10 @@ pub(crate) struct Leases {
 impl Leases {
     /// Gives every lease in the catalog its full duration.
     pub fn restart_all(&mut self, now: Duration, view: &View) {
-        *self = Leases::default();
+        *self = Leases {
+            restored: std::mem::take(&mut self.restored),
+            ..Leases::default()
+        };
         for check in view.catalog().checks_on(&agentless::NODE.into()) {
             self.start(now, check);
         }
@@ -47,6 +50,7 @@ impl Leases {
         match event {
             Event::Check { node, id, .. } if agentless::is_node(node) => {
                 if let Some(check) = view.catalog().check(node, id) {
+                    self.restored.remove(&check.service_id);
                     self.start(now, check);
                 }
             }
@@ -123,7 +127,6 @@ impl Leases {
     fn start(&mut self, now: Duration, check: &CheckRow) {
         if let Some(duration) = agentless::lease_duration(check) {
             self.ending.remove(&check.service_id);
-            self.restored.remove(&check.service_id);
             self.deadlines.set(check.service_id.clone(), now + duration);
         }
     }
