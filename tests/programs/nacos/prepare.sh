@@ -26,7 +26,7 @@ class_path dubbo org.apache.dubbo:dubbo:3.3.6 com.alibaba.nacos:nacos-client:2.5
 npm install --silent --no-audit --no-fund --ignore-scripts --prefix=. nacos@2.6.3
 
 # The tests build the example without a network, so this build fills Maven's local repository.
-# It was last run for Spring Boot 3.5.16: change this line when the example's libraries change.
+# It was last run for Spring Boot 4.0.10: change this line when the example's libraries change.
 cp -R "$(dirname "$0")/../../../examples/spring" example
 mvn -q -B --file example/pom.xml package
 rm -r example
