@@ -10,5 +10,5 @@ printf '\n[workspace]\n' >>Cargo.toml
 # Tribune's lints are not for this package.
 unset RUSTC_WORKSPACE_WRAPPER
 CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-    cargo build --quiet --locked --target-dir build --test test_runner
-find build/debug/deps -name 'test_runner-*' -executable -exec cp {} test_runner ';'
+    cargo build --quiet --locked --target-dir build --test test_runner --message-format=json >built
+cp "$(jq --raw-output 'select(.target.name == "test_runner").executable // empty' built)" test_runner

@@ -24,6 +24,8 @@ const CONNECTION_LEASE: Duration = Duration::from_secs(60);
 /// The keys of the metadata with which a client of version 1 sets its own times, in milliseconds.
 const BEAT_INTERVAL_KEY: &str = "preserved.heart.beat.interval";
 const BEAT_TIMEOUT_KEY: &str = "preserved.heart.beat.timeout";
+/// With the value `none`, this key of the metadata turns off the probes of a persistent instance.
+pub const CHECK_KEY: &str = "tribune.check";
 const BEAT_INTERVAL_MS: u64 = 5000;
 const BEAT_TIMEOUT_MS: u64 = 15_000;
 
@@ -31,6 +33,9 @@ const BEAT_TIMEOUT_MS: u64 = 15_000;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SentInstance {
+    /// An id that the client has chosen. It is only passed on to other clients.
+    #[serde(deserialize_with = "lenient::text")]
+    pub instance_id: String,
     #[serde(deserialize_with = "lenient::text")]
     pub ip: String,
     #[serde(deserialize_with = "lenient::parsed")]
@@ -56,11 +61,12 @@ impl SentInstance {
         }
     }
 
-    /// Returns the id of this instance of `service` in the catalog.
+    /// Returns the id of this instance of `service` in the catalog. As in Nacos, an address is one
+    /// instance, whichever cluster a request names.
     pub fn id(&self, service: &ServiceKey) -> ServiceId {
         let name = service.catalog_name();
         let address = format!("{}:{}", self.ip, self.port);
-        instance_id("nacos", &[name.as_str(), self.cluster()], &address)
+        instance_id("nacos", &[name.as_str()], &address)
     }
 
     /// # Errors
@@ -97,6 +103,8 @@ pub enum Lifetime {
 pub struct Record {
     #[serde(rename = "nacos")]
     pub lifetime: Lifetime,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub instance_id: String,
     pub cluster: String,
     pub weight: f64,
     pub is_healthy: bool,
@@ -123,6 +131,7 @@ impl Record {
     pub fn new(sent: &SentInstance, lifetime: Lifetime, now_ms: u64) -> Record {
         Record {
             lifetime,
+            instance_id: sent.instance_id.clone(),
             cluster: sent.cluster().to_owned(),
             weight: sent.weight.unwrap_or(1.0),
             is_healthy: sent.healthy.unwrap_or(true),
@@ -142,6 +151,7 @@ impl Record {
             metadata.extend(update.metadata.clone());
         }
         let is_withdrawn = !self.is_enabled || self.weight == 0.0;
+        let wants_no_check = metadata.get(CHECK_KEY).is_some_and(|kind| kind == "none");
         let (check_name, liveness) = match self.lifetime {
             Lifetime::Connection(_) => ("Nacos connection", Liveness::Lease(CONNECTION_LEASE)),
             Lifetime::Heartbeats => {
@@ -150,6 +160,7 @@ impl Record {
             }
             // A successful probe would put the instance back into service.
             Lifetime::Persistent if is_withdrawn => ("Nacos instance", Liveness::Unchecked),
+            Lifetime::Persistent if wants_no_check => ("Nacos instance", Liveness::Unchecked),
             Lifetime::Persistent => ("Nacos instance", Liveness::Probe),
         };
         let tags = match self.cluster.as_str() {
@@ -225,8 +236,12 @@ impl Host {
             .as_ref()
             .is_some_and(|own| own.weight == 0.0 && own.is_healthy);
         let beat_timeout_ms = beat_timeout_ms(&metadata);
+        let instance_id = match &record {
+            Some(own) if !own.instance_id.is_empty() => own.instance_id.clone(),
+            _ => format!("{ip}#{port}#{cluster}#{service_name}"),
+        };
         Some(Host {
-            instance_id: format!("{ip}#{port}#{cluster}#{service_name}"),
+            instance_id,
             ip,
             port,
             weight: record

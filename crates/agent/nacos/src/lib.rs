@@ -27,6 +27,7 @@ use tribune_registry::Gate;
 
 pub use self::configs::flags_for;
 pub use self::grpc::GrpcPorts;
+pub use self::instance::CHECK_KEY;
 use crate::grpc::Sessions;
 use crate::listeners::Listeners;
 use crate::names::ServiceKey;

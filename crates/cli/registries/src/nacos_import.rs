@@ -62,6 +62,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let archive = read_archive(path).map_err(failed(format!("Cannot read {path}")))?;
     let configs = export::read(&archive).map_err(failed(format!("Cannot import {path}")))?;
     let total = configs.len();
+    if configs
+        .iter()
+        .any(|config| config.data_id.starts_with("cipher-"))
+    {
+        console.notice(
+            "Nacos may have encrypted the configurations whose names begin with cipher-. Tribune \
+             stores them as ordinary keys, so protect them with a policy.",
+        );
+    }
 
     let client = console.client(flags)?;
     let namespace = flags.text_or("namespace-id", "");

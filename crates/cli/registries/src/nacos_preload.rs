@@ -5,10 +5,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::outside::query;
+use tribune_nacos::CHECK_KEY;
 use tribune_nacos::names::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
 
 use crate::preload::{
@@ -82,6 +83,25 @@ struct ServiceInfo {
     hosts: Vec<Host>,
 }
 
+#[derive(Deserialize)]
+struct ServiceDetails {
+    #[serde(default)]
+    clusters: Vec<Cluster>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Cluster {
+    name: String,
+    health_checker: HealthChecker,
+}
+
+#[derive(Deserialize)]
+struct HealthChecker {
+    #[serde(rename = "type")]
+    kind: String,
+}
+
 /// An instance. Serialized, it is also the description in a heartbeat.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -130,22 +150,29 @@ impl Copier for NacosCopier {
 
     async fn list(&self) -> Result<Vec<Instance>, ServerError> {
         let token = self.log_in().await?;
-        let mut services = Vec::new();
-        for namespace in &self.namespaces {
-            for group in &self.groups {
-                for name in self.service_names(&token, namespace, group).await? {
-                    services.push(query(&[
-                        ("namespaceId", namespace),
-                        ("serviceName", &format!("{group}@@{name}")),
-                    ]));
-                }
-            }
-        }
+        let services = self.services(&self.servers.old, &token).await?;
         stream::iter(services)
             .map(|service_query| self.instances(&token, service_query))
             .buffered(REQUESTS_AT_ONCE_MAX)
             .try_concat()
             .await
+    }
+
+    async fn adopt_earlier_copies(&self) -> Result<(), ServerError> {
+        let tribune = &self.servers.tribune;
+        for service_query in self.services(tribune, &tribune.password).await? {
+            for host in hosts(tribune, &tribune.password, &service_query).await? {
+                if !host.ephemeral && host.metadata.contains_key(COPY_KEY) {
+                    let service_query = service_query.clone();
+                    let copy = Instance {
+                        service_query,
+                        host,
+                    };
+                    self.copied.borrow_mut().entry(copy.id()).or_insert(copy);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn copy(&self, instance: &Instance) -> Result<(), ServerError> {
@@ -191,7 +218,7 @@ impl Copier for NacosCopier {
 
 impl Host {
     fn id(&self) -> String {
-        format!("{} {} {}", self.cluster_name, self.ip, self.port)
+        format!("{} {}", self.ip, self.port)
     }
 
     fn mark_as_copy(&mut self) {
@@ -219,6 +246,7 @@ impl Instance {
             ("ip", &host.ip),
             ("port", &host.port.to_string()),
             ("weight", &host.weight.to_string()),
+            ("healthy", &host.healthy.to_string()),
             ("clusterName", &host.cluster_name),
             ("ephemeral", &host.ephemeral.to_string()),
             ("metadata", &metadata),
@@ -245,29 +273,42 @@ impl NacosCopier {
         Ok(login.access_token)
     }
 
-    async fn service_names(
-        &self,
-        token: &str,
-        namespace: &str,
-        group: &str,
-    ) -> Result<Vec<String>, ServerError> {
-        let mut names = Vec::new();
-        for page in 1..=PAGES_MAX {
-            let params = query(&[
-                ("namespaceId", namespace),
-                ("groupName", group),
-                ("pageNo", &page.to_string()),
-                ("pageSize", &PAGE_SIZE.to_string()),
-            ]);
-            let call = call_with_token(token, format!("v1/ns/service/list?{params}"));
-            let ServiceNames { doms } = self.servers.old.json(call).await?;
-            let is_last_page = doms.len() < PAGE_SIZE;
-            names.extend(doms);
-            if is_last_page {
-                break;
+    /// Returns the parameters that name each service of the chosen namespaces and groups.
+    async fn services(&self, server: &Server, token: &str) -> Result<Vec<String>, ServerError> {
+        let mut services = Vec::new();
+        for namespace in &self.namespaces {
+            for group in &self.groups {
+                for name in service_names(server, token, namespace, group).await? {
+                    services.push(query(&[
+                        ("namespaceId", namespace),
+                        ("serviceName", &format!("{group}@@{name}")),
+                    ]));
+                }
             }
         }
-        Ok(names)
+        Ok(services)
+    }
+
+    /// Returns the clusters of a service whose instances the old server does not check.
+    async fn unchecked_clusters(
+        &self,
+        token: &str,
+        service_query: &str,
+    ) -> Result<Vec<String>, ServerError> {
+        let call = call_with_token(token, format!("v1/ns/service?{service_query}"));
+        let clusters = match self.servers.old.json(call).await {
+            Ok(ServiceDetails { clusters }) => clusters,
+            // A server without this route has only the default check.
+            Err(ServerError::Refused {
+                status: StatusCode::NOT_IMPLEMENTED,
+                ..
+            }) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let unchecked = clusters
+            .into_iter()
+            .filter(|cluster| cluster.health_checker.kind == "NONE");
+        Ok(unchecked.map(|cluster| cluster.name).collect())
     }
 
     /// Lists the instances of a service, apart from ephemeral ones that have stopped working.
@@ -278,7 +319,16 @@ impl NacosCopier {
     ) -> Result<Vec<Instance>, ServerError> {
         let mut hosts = hosts(&self.servers.old, token, &service_query).await?;
         hosts.retain(|host| host.healthy || !host.ephemeral);
+        let unchecked_clusters = if hosts.iter().all(|host| host.ephemeral) {
+            Vec::new()
+        } else {
+            self.unchecked_clusters(token, &service_query).await?
+        };
         let copy = |mut host: Host| {
+            if !host.ephemeral && unchecked_clusters.contains(&host.cluster_name) {
+                host.metadata
+                    .insert(CHECK_KEY.to_owned(), "none".to_owned());
+            }
             host.mark_as_copy();
             let service_query = service_query.clone();
             Instance {
@@ -309,6 +359,31 @@ impl NacosCopier {
         };
         tribune.send(call).await.map(drop)
     }
+}
+
+async fn service_names(
+    server: &Server,
+    token: &str,
+    namespace: &str,
+    group: &str,
+) -> Result<Vec<String>, ServerError> {
+    let mut names = Vec::new();
+    for page in 1..=PAGES_MAX {
+        let params = query(&[
+            ("namespaceId", namespace),
+            ("groupName", group),
+            ("pageNo", &page.to_string()),
+            ("pageSize", &PAGE_SIZE.to_string()),
+        ]);
+        let call = call_with_token(token, format!("v1/ns/service/list?{params}"));
+        let ServiceNames { doms } = server.json(call).await?;
+        let is_last_page = doms.len() < PAGE_SIZE;
+        names.extend(doms);
+        if is_last_page {
+            break;
+        }
+    }
+    Ok(names)
 }
 
 async fn hosts(

@@ -20,6 +20,9 @@ use crate::server::{Server, ServerError};
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// A round waits only this long for the old server, so that the leases do not end meanwhile.
 const LIST_TIME_MAX: Duration = Duration::from_secs(8);
+/// A server that has restarted answers before its clients have registered again. For this time
+/// after a failed round, the copies of the instances that it does not list are kept.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// A copy gets at least this lease, whatever its application has chosen, so that it lasts from one
 /// round to the next.
 pub const LEASE_MIN_S: u64 = 30;
@@ -64,6 +67,11 @@ pub trait Copier {
     /// Registers or renews an instance in Tribune.
     async fn copy(&self, instance: &Self::Instance) -> Result<(), ServerError>;
 
+    /// Finds the copies without a lease that an earlier run has left, so that they can vanish too.
+    async fn adopt_earlier_copies(&self) -> Result<(), ServerError> {
+        Ok(())
+    }
+
     /// Returns the instances that were copied earlier, and that are not in `listed`.
     fn vanished(&self, listed: &[Self::Instance]) -> Vec<Self::Instance>;
 
@@ -85,6 +93,12 @@ impl Servers {
         let mut old = Server::new(from, defaults.path, trusted.clone()).map_err(failed("-from"))?;
         if let Some(password) = console.non_empty_variable(defaults.password_variable) {
             old.password = password;
+        }
+        if !old.user.is_empty() && old.password.is_empty() {
+            let variable = defaults.password_variable;
+            return Err(Failure::text(format!(
+                "-from names a user, so set {variable} to the password"
+            )));
         }
         let to = flags.text_or("to", defaults.tribune_address);
         let mut tribune = Server::new(to, defaults.path, trusted).map_err(failed("-to"))?;
@@ -136,6 +150,9 @@ async fn copy_in_rounds(
     }
     console.notice("Keeping the copies up to date. Press Ctrl-C when all applications have moved.");
 
+    let adopted = copier.adopt_earlier_copies().await;
+    adopted.map_err(failed("Cannot list the copies of earlier runs"))?;
+    let mut keep_vanished_until = Instant::now();
     loop {
         sleep_until(next_round).await;
         next_round = Instant::now() + ROUND_INTERVAL;
@@ -148,6 +165,11 @@ async fn copy_in_rounds(
             Ok(Err(error)) => Some(error.to_string()),
             Err(_) => Some("the old server does not answer in time".to_owned()),
         };
+        if problem.is_some() {
+            keep_vanished_until = Instant::now() + RECOVERY_TIME;
+        } else if Instant::now() < keep_vanished_until {
+            instances.extend(copier.vanished(&instances));
+        }
         let mut report = Round::copy(copier, &instances).await.report();
         remove_vanished(copier, &instances).await;
         if let Some(problem) = problem {
@@ -204,4 +226,63 @@ impl Round {
 
 fn read_file(path: &str) -> Result<String, Failure> {
     read_text(path.as_ref()).map_err(|error| Failure::text(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// An old server that has one instance, then fails for a round, and then has none.
+    struct Restarting {
+        started_at: Instant,
+        copies: RefCell<BTreeSet<u8>>,
+    }
+
+    impl Copier for Restarting {
+        type Instance = u8;
+
+        async fn list(&self) -> Result<Vec<u8>, ServerError> {
+            match self.started_at.elapsed().as_secs() {
+                0..5 => Ok(vec![1]),
+                5..10 => Err(ServerError::InvalidUrl),
+                _ => Ok(Vec::new()),
+            }
+        }
+
+        async fn copy(&self, instance: &u8) -> Result<(), ServerError> {
+            self.copies.borrow_mut().insert(*instance);
+            Ok(())
+        }
+
+        fn vanished(&self, listed: &[u8]) -> Vec<u8> {
+            let copies = self.copies.borrow();
+            copies
+                .iter()
+                .copied()
+                .filter(|copy| !listed.contains(copy))
+                .collect()
+        }
+
+        async fn remove(&self, instance: &u8) -> Result<(), ServerError> {
+            self.copies.borrow_mut().remove(instance);
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copies_outlast_a_restart_of_the_old_server() {
+        for (seconds, copies) in [(60, 1), (80, 0)] {
+            let copier = Restarting {
+                started_at: Instant::now(),
+                copies: RefCell::default(),
+            };
+            let mut console = Console::of_process("tribune");
+            let rounds = copy_in_rounds(&mut console, &copier, false);
+            assert!(timeout(Duration::from_secs(seconds), rounds).await.is_err());
+            assert_eq!(copier.copies.borrow().len(), copies);
+        }
+    }
 }

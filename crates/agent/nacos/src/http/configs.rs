@@ -28,6 +28,11 @@ const ANSWER_EARLY_BY: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 pub async fn get(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
+    // The console uses the same route with these parameters, and expects other answers.
+    if !call.get("search").is_empty() || !call.get("show").is_empty() {
+        let feature = "searches and details of configurations";
+        return Err(nacos.unsupported.refuse(feature, client.address));
+    }
     let key = key(nacos, client, call)?;
     let operation = operation("Nacos.GetConfig", Effect::Read, Some(&key));
     let work = configs::get(client, &key);

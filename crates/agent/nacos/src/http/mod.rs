@@ -109,6 +109,10 @@ fn for_clients(mut error: HttpError) -> HttpError {
 
 impl Call {
     fn new(request: HttpRequest) -> Result<Call, HttpError> {
+        if request.header("content-type").starts_with("multipart/") {
+            let message = "send the parameters as application/x-www-form-urlencoded";
+            return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        }
         let form = parse_form(&request.body)?;
         Ok(Call { request, form })
     }
@@ -127,6 +131,15 @@ impl Call {
                 Ok(value) => Ok(Some(value)),
                 Err(_) => Err(HttpError::bad(format!("{name} cannot be {text:?}"))),
             },
+        }
+    }
+
+    /// Parses a boolean parameter, or returns `None` if it is absent or empty.
+    fn flag(&self, name: &str) -> Result<Option<bool>, HttpError> {
+        match self.get(name).to_lowercase().as_str() {
+            "1" | "yes" | "on" => Ok(Some(true)),
+            "0" | "no" | "off" => Ok(Some(false)),
+            _ => self.parsed(name),
         }
     }
 

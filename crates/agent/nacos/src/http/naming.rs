@@ -103,7 +103,7 @@ pub async fn beat(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, 
 
 pub async fn instances(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let service = service(call)?;
-    let is_healthy_only = call.parsed("healthyOnly")?.unwrap_or(false);
+    let is_healthy_only = call.flag("healthyOnly")?.unwrap_or(false);
     let filter = HostFilter::new(call.get("clusters"), is_healthy_only)?;
     let operation = operation("Nacos.Instances", Effect::Read, Some(&service));
     let work = naming::list(client, &service);
@@ -141,7 +141,7 @@ fn service(call: &Call) -> Result<ServiceKey, HttpError> {
 }
 
 fn lifetime(call: &Call) -> Result<Lifetime, HttpError> {
-    Ok(match call.parsed("ephemeral")? {
+    Ok(match call.flag("ephemeral")? {
         Some(false) => Lifetime::Persistent,
         Some(true) | None => Lifetime::Heartbeats,
     })
@@ -154,13 +154,14 @@ fn instance(call: &Call) -> Result<SentInstance, HttpError> {
         name => name,
     };
     Ok(SentInstance {
+        instance_id: String::new(),
         ip: call.get("ip").to_owned(),
         port: call
             .parsed("port")?
             .ok_or_else(|| HttpError::bad("the instance has no port"))?,
         weight: call.parsed("weight")?,
-        healthy: call.parsed("healthy")?,
-        enabled: call.parsed("enabled")?.or(call.parsed("enable")?),
+        healthy: call.flag("healthy")?,
+        enabled: call.flag("enabled")?.or(call.flag("enable")?),
         cluster_name: cluster.to_owned(),
         metadata: metadata(call.get("metadata"))?,
     })

@@ -112,6 +112,7 @@ fn only_an_absent_configuration_is_not_found() {
     assert_eq!(status(APP_TOKEN, "POST", "&content=a&casMd5=0"), 200);
     assert_eq!(status(APP_TOKEN, "POST", "&content=b&casMd5=0"), 409);
     assert_eq!(status(APP_TOKEN, "POST", "&content=b&tag=beta"), 501);
+    assert_eq!(status(APP_TOKEN, "GET", "&show=all"), 501);
     assert_eq!(registry.nacos(APP_TOKEN, "GET", config).text(), "a");
     assert_eq!(
         registry.get("kv/nacos/public/G/app.yaml")[0]["Value"],
@@ -149,6 +150,12 @@ fn preload_leaves_a_moved_instance_alone_and_removes_a_vanished_copy() {
     send(&old, "POST", "127.0.0.2", "&weight=0");
     send(&old, "POST", "127.0.0.3", "&weight=0");
     send(&new, "POST", "127.0.0.2", "&weight=0&metadata=moved=yes");
+    send(
+        &new,
+        "POST",
+        "127.0.0.4",
+        "&weight=0&metadata=tribune.preloaded=true",
+    );
     let mut command = new.command(&["nacos", "preload"]);
     command.arg(format!("-from=app:{APP_TOKEN}@{}", old.port(8848)));
     command.arg(format!("-to={}", new.port(8848)));
@@ -160,4 +167,35 @@ fn preload_leaves_a_moved_instance_alone_and_removes_a_vanished_copy() {
     preload.wait_for_log("Copied 0 of 0").unwrap();
     let hosts = new.hosts(APP_TOKEN, "serviceName=orders");
     assert_eq!(texts(&hosts, "/metadata/moved"), ["yes"]);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn an_address_is_one_instance_whichever_cluster_a_request_names() {
+    let registry = Registry::start();
+    let send = |method, params: &str| {
+        let route = format!("ns/instance?serviceName=orders&ip=10.0.0.1&port=1{params}");
+        assert_eq!(registry.nacos(APP_TOKEN, method, &route).text(), "ok");
+        texts(
+            &registry.hosts(APP_TOKEN, "serviceName=orders"),
+            "/clusterName",
+        )
+    };
+    assert_eq!(send("POST", "&clusterName=A&ephemeral=1"), ["A"]);
+    assert_eq!(send("POST", "&clusterName=B"), ["B"]);
+    assert_eq!(send("DELETE", ""), [""; 0]);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_persistent_instance_can_do_without_probes() {
+    let registry = Registry::start();
+    let route = "ns/instance?serviceName=orders&ip=127.0.0.2&port=1&ephemeral=false\
+                 &metadata=tribune.check=none";
+    assert_eq!(registry.nacos(APP_TOKEN, "POST", route).text(), "ok");
+    let check = &registry.get("health/checks/orders")[0];
+    assert_eq!(
+        (&check["Type"], &check["Status"]),
+        (&json!(""), &json!("passing"))
+    );
 }

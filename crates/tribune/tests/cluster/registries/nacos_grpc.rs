@@ -54,7 +54,7 @@ impl Client {
     async fn register(&mut self, ip: &str) {
         let request = json!({
             "type": "registerInstance", "serviceName": "orders",
-            "instance": { "ip": ip, "port": 80 },
+            "instance": { "ip": ip, "port": 80, "instanceId": "mine" },
         });
         let response = self.call("InstanceRequest", &request).await;
         assert_eq!(response["resultCode"], 200, "{response}");
@@ -215,6 +215,9 @@ fn a_client_can_deregister_what_its_earlier_connection_has_registered() {
             "instance": { "ip": "10.0.0.1", "port": 80 },
         });
         let mut new = Client::connect(&registry).await;
+        let query = json!({ "serviceName": "orders" });
+        let list = new.call("ServiceQueryRequest", &query).await;
+        assert_eq!(list["serviceInfo"]["hosts"][0]["instanceId"], "mine");
         assert_eq!(
             new.call("InstanceRequest", &request).await["resultCode"],
             200
