@@ -11,6 +11,7 @@ from protocol import Document, Registry, id_of, instance_path, instances, new_in
 from harness import Sandbox, eventually, fetch, free_port
 
 # The server that receives a registration sets these fields.
+COPY_MARK = {"tribune.preloaded": "true"}
 SERVER_FIELDS = ("leaseInfo", "lastUpdatedTimestamp", "actionType")
 SHORT_LEASE = {"renewalIntervalInSecs": 1, "durationInSecs": 10}
 
@@ -57,6 +58,8 @@ def test_one_pass_copies_every_field_and_status(deployment: Deployment, eureka: 
     deployment.client.run(*preload_arguments(eureka, tribune), "-once")
 
     expected = registrations(eureka, "mail")
+    for copy in expected.values():
+        copy["metadata"] |= COPY_MARK
     deployment.client.process.wait_for(expected, lambda: registrations(tribune, "mail"), "copies")
     assert len(deployment.client.api.get("/v1/health/service/mail?passing")) == 1
 
@@ -87,7 +90,7 @@ def test_the_default_target_is_the_local_agent(deployment: Deployment, eureka: R
 
     (copy,) = deployment.catalog("search")
     # Eureka's server sends a placeholder for empty metadata.
-    assert not copy["Service"]["Meta"]
+    assert copy["Service"]["Meta"] == COPY_MARK
 
 
 def test_a_failed_pass_is_an_error_that_shows_no_password(

@@ -227,6 +227,7 @@ def _tls_variables(sandbox: Sandbox) -> dict[str, str]:
         "-Dtls.client.authServer=true",
         f"-Dtls.client.trustCertPath={ca_file}",
         "-Dnacos.remote.client.rpc.tls.enable=true",
+        "-Dnacos.remote.client.rpc.tls.trustAll=false",
         f"-Dnacos.remote.client.rpc.tls.trustCollectionChainPath=file:{ca_file}",
     )
     return {

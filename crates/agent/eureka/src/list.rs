@@ -197,11 +197,19 @@ impl List {
     fn put(&mut self, now: Instant, row: &Arc<Instance>) -> InstanceKey {
         let info = catalog::info_for_clients(row);
         let key = info.key();
-        let action = match self.entries.get(&key) {
-            None => Some(Action::Added),
+        let old_info = self
+            .entries
+            .get(&key)
+            .map(|old| catalog::info_for_clients(&old.row));
+        let registered_at = info.lease_info.registration_timestamp;
+        let action = match old_info {
             // Clients cannot see every change of a row, such as a new output of a check.
-            Some(old) if catalog::info_for_clients(&old.row) == info => None,
-            Some(_) => Some(Action::Modified),
+            Some(old) if old == info => None,
+            Some(old) if old.lease_info.registration_timestamp == registered_at => {
+                Some(Action::Modified)
+            }
+            // As in Eureka, each registration counts as an addition.
+            _ => Some(Action::Added),
         };
         let entry = Entry {
             row: row.clone(),

@@ -80,11 +80,23 @@ impl Call {
                 (name, effect, key.app.as_str())
             }
         };
-        Operation {
+        let operation = Operation {
             name,
             effect,
             subject_kind: "service",
             subject: catalog::service_name(app).to_string(),
+            details: Vec::new(),
+        };
+        match self {
+            Call::Read(_) => operation,
+            Call::Register(info) => operation.with("instance", info.key().id),
+            Call::Instance(
+                key,
+                InstanceCall::Edit(Edit::Override(edit) | Edit::RemoveOverride(edit)),
+            ) => operation
+                .with("instance", &key.id)
+                .with("status", edit.status.name()),
+            Call::Instance(key, _) => operation.with("instance", &key.id),
         }
     }
 }

@@ -116,6 +116,7 @@ pub fn operation(name: &'static str, effect: Effect, key: Option<&ConfigKey>) ->
         effect,
         subject_kind: "key",
         subject: key.map_or_else(String::new, ConfigKey::kv_name),
+        details: Vec::new(),
     }
 }
 

@@ -65,8 +65,11 @@ impl SentInstance {
     /// instance, whichever cluster a request names.
     pub fn id(&self, service: &ServiceKey) -> ServiceId {
         let name = service.catalog_name();
-        let address = format!("{}:{}", self.ip, self.port);
-        instance_id("nacos", &[name.as_str()], &address)
+        instance_id("nacos", &[name.as_str()], &self.address())
+    }
+
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.ip, self.port)
     }
 
     /// # Errors
@@ -119,7 +122,8 @@ pub struct Record {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Override {
     pub weight: Option<f64>,
-    pub is_enabled: Option<bool>,
+    /// An operator can disable an instance, but cannot keep it from disabling itself.
+    pub is_disabled: bool,
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -147,7 +151,7 @@ impl Record {
         let mut metadata = sent.metadata.clone();
         if let Some(update) = &self.update {
             self.weight = update.weight.unwrap_or(self.weight);
-            self.is_enabled = update.is_enabled.unwrap_or(self.is_enabled);
+            self.is_enabled &= !update.is_disabled;
             metadata.extend(update.metadata.clone());
         }
         let is_withdrawn = !self.is_enabled || self.weight == 0.0;

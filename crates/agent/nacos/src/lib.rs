@@ -13,6 +13,7 @@ mod configs;
 mod grpc;
 mod http;
 mod instance;
+mod isolation;
 mod listeners;
 pub mod names;
 mod naming;
@@ -29,6 +30,7 @@ pub use self::configs::flags_for;
 pub use self::grpc::GrpcPorts;
 pub use self::instance::CHECK_KEY;
 use crate::grpc::Sessions;
+use crate::isolation::Isolation;
 use crate::listeners::Listeners;
 use crate::names::ServiceKey;
 use crate::unsupported::UnsupportedCalls;
@@ -41,6 +43,7 @@ pub struct Nacos {
     services: Watches<ServiceKey>,
     listeners: Listeners,
     sessions: Sessions,
+    isolation: Isolation,
     unsupported: UnsupportedCalls,
 }
 
@@ -53,6 +56,7 @@ impl Nacos {
             listeners: Listeners::new(gate.clone()),
             gate,
             sessions: Sessions::default(),
+            isolation: Isolation::default(),
             unsupported: UnsupportedCalls::default(),
         }
     }
@@ -62,7 +66,8 @@ impl Nacos {
         boxed(async move {
             tokio::join!(
                 grpc::keep_renewing(&self.sessions, &self.gate),
-                grpc::send_clients_away(&self.sessions, &self.handle),
+                self.isolation
+                    .watch(&self.handle, || self.sessions.dismiss_all()),
                 applications::keep_reporting(&self.listeners.applications, &self.handle),
             );
         })

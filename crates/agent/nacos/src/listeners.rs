@@ -47,8 +47,8 @@ pub struct Listener {
     pub spelled: SpelledKey,
     /// The hash of the newest version that the client knows to exist.
     announced_md5: String,
-    /// True if the client also has the content of that version.
-    pub has_fetched: bool,
+    /// True if that is not the version with which the client has begun to listen.
+    pub is_outdated: bool,
     watch: Watch<Version>,
     entry: ReportEntry,
 }
@@ -64,14 +64,6 @@ impl Listener {
         }
     }
 
-    /// Notes that the client has fetched the version with this hash.
-    pub fn note_fetched(&mut self, md5: &str) {
-        if md5 == self.announced_md5 {
-            self.has_fetched = true;
-            self.entry.show(self.has_fetched);
-        }
-    }
-
     /// Returns true if the watch has a version that the client does not know of. From then on, that
     /// version counts as announced.
     fn take_new_version(&mut self) -> bool {
@@ -82,9 +74,9 @@ impl Listener {
         let is_new = version.md5 != self.announced_md5;
         if is_new {
             self.announced_md5.clone_from(&version.md5);
-            self.has_fetched = false;
+            self.is_outdated = true;
         }
-        self.entry.show(self.has_fetched);
+        self.entry.show(!self.is_outdated);
         is_new
     }
 }
@@ -131,7 +123,7 @@ impl Listeners {
             listeners.push(Listener {
                 spelled,
                 announced_md5,
-                has_fetched: true,
+                is_outdated: false,
                 watch: self.watches.watch(client, &key)?,
                 entry: self.applications.entry(key.kv_name(), application, address),
             });

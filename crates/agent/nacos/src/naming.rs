@@ -60,6 +60,12 @@ pub struct ServiceInfo<'a> {
 }
 
 impl ServiceList {
+    pub fn host(&self, ip: &str, port: u16) -> Option<&Host> {
+        self.hosts
+            .iter()
+            .find(|host| host.ip == ip && host.port == port)
+    }
+
     /// Clients ignore the list unless `time_ms` is higher than that of the list before.
     pub fn info<'a>(
         &'a self,
@@ -126,6 +132,7 @@ pub fn operation(name: &'static str, effect: Effect, service: Option<&ServiceKey
         effect,
         subject_kind: "service",
         subject: service.map_or_else(String::new, |key| key.catalog_name().to_string()),
+        details: Vec::new(),
     }
 }
 
@@ -195,7 +202,10 @@ pub async fn update(
         };
         let update = record.update.get_or_insert_with(Override::default);
         update.weight = sent.weight.or(update.weight);
-        update.is_enabled = sent.enabled.or(update.is_enabled);
+        if let Some(is_enabled) = sent.enabled {
+            update.is_disabled = !is_enabled;
+            record.is_enabled = is_enabled;
+        }
         update.metadata.extend(sent.metadata.clone());
         record.written_ms = wall_ms();
         let current = SentInstance {

@@ -4,6 +4,7 @@
 //! Invariant: a value is replaced only by a newer one, and by "nothing" only if the leader says so.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -126,7 +127,7 @@ impl<S: Subject> Watches<S> {
 
     /// Publishes each new value of `subject`. Returns when the client's token does not exist.
     async fn follow(&self, client: &Client, subject: &S, sender: &Sender<S::Value>) {
-        // Only the first read is audited, but all count for `tribune status`.
+        // The first read and each new denial are audited. All reads count for `tribune status`.
         let operation = subject.operation();
         let first_read = Box::pin(subject.read(client));
         let mut result = self.gate.run(client, &operation, first_read).await;
@@ -146,10 +147,18 @@ impl<S: Subject> Watches<S> {
                 }
                 Err(_) => RETRY_PAUSE,
             };
+            let was_denied = is_denied(&result);
             drop(result);
             sleep(pause).await;
             result = next_rows(client, subject, index).await;
-            self.gate.count(client, &operation, result.as_ref().err());
+            if is_denied(&result) && !was_denied {
+                result = self
+                    .gate
+                    .run(client, &operation, Box::pin(ready(result)))
+                    .await;
+            } else {
+                self.gate.count(client, &operation, result.as_ref().err());
+            }
         }
     }
 
@@ -161,6 +170,10 @@ impl<S: Subject> Watches<S> {
 /// True if a request was refused because its token was deleted, or has expired.
 pub fn has_unknown_token(error: &HttpError) -> bool {
     error.denial.as_ref().is_some_and(Denial::is_unknown_token)
+}
+
+fn is_denied<T>(result: &Result<T, HttpError>) -> bool {
+    result.as_ref().is_err_and(|error| error.denial.is_some())
 }
 
 fn remove<S: Subject>(by_token: &mut SendersByToken<S, S::Value>, caller: &Caller, subject: &S) {

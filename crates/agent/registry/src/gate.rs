@@ -22,6 +22,16 @@ pub struct Operation {
     pub subject_kind: &'static str,
     /// The name of what the request is about. It is empty for a request about everything.
     pub subject: String,
+    /// What else the audit log names, such as the instance, each with its kind.
+    pub details: Vec<(&'static str, String)>,
+}
+
+impl Operation {
+    #[must_use]
+    pub fn with(mut self, kind: &'static str, name: impl ToString) -> Operation {
+        self.details.push((kind, name.to_string()));
+        self
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,6 +192,9 @@ impl<'a> Audit<'a> {
         let line = Box::pin(line).await?;
         line.notes()
             .name(operation.subject_kind, &operation.subject);
+        for (kind, name) in &operation.details {
+            line.notes().name(kind, name);
+        }
         self.line = Some(Box::new(line));
         Ok(())
     }

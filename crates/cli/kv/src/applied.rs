@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use tribune_api::push::{Applied, Listener, NodeProgress, NodeState, Written};
+use serde::{Deserialize, Serialize};
+use tribune_api::push::{ApplicationStatus, Applied, Listener, NodeProgress, NodeState, Written};
 use tribune_cli_base::input::one_word;
 use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
@@ -77,22 +78,43 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let waits = flags.bool("wait");
-    let applied = if waits {
+    let overview = if waits {
         let specific_write = None;
-        poll_until_settled(console, &requests, prefix, specific_write, timeout(flags)?)?
+        Overview {
+            applied: poll_until_settled(
+                console,
+                &requests,
+                prefix,
+                specific_write,
+                timeout(flags)?,
+            )?,
+            applications: Vec::new(),
+        }
     } else {
-        read(&requests, prefix, Goal::Newest)?
+        requests.get((KV, prefix), &Goal::Newest.params())?
     };
-    output::show(console, as_json, &applied, describe);
-    require_all_current(&applied, waits)
+    output::show(console, as_json, &overview, describe);
+    require_all_current(&overview.applied, waits)
 }
 
-/// Formats the output of `kv applied`: a table of the nodes, a table of the listeners, and a
-/// summary, separated by blank lines.
-fn describe(applied: &Applied) -> String {
+/// What `kv applied` shows. Nacos' applications are only listed, and never waited for.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Overview {
+    #[serde(flatten)]
+    applied: Applied,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    applications: Vec<ApplicationStatus>,
+}
+
+/// Formats the output of `kv applied`: tables of the nodes, the listeners and the applications, and
+/// a summary, separated by blank lines.
+fn describe(overview: &Overview) -> String {
+    let applied = &overview.applied;
     let mut sections = vec![
         nodes_table(&applied.nodes),
         listeners_table(&applied.listeners),
+        applications_table(&overview.applications),
     ];
     let are_all_nodes_hidden = applied.incomplete && applied.nodes.is_empty();
     if !are_all_nodes_hidden {
@@ -112,19 +134,25 @@ pub(super) enum Goal {
     Rollout(u64),
 }
 
+impl Goal {
+    fn params(self) -> Vec<(&'static str, String)> {
+        let mut params = vec![("recurse", String::new())];
+        match self {
+            Goal::Newest => params.push(("applied", String::new())),
+            Goal::Index(index) => params.push(("applied", index.to_string())),
+            Goal::Rollout(id) => {
+                params.push(("applied", String::new()));
+                params.push(("push", id.to_string()));
+            }
+        }
+        params
+    }
+}
+
 /// Asks the servers which nodes sync the keys below `prefix`, and whether each node has the version
 /// of those keys that `goal` names.
 pub(super) fn read(requests: &Requests, prefix: &str, goal: Goal) -> Result<Applied, Failure> {
-    let mut params = vec![("recurse", String::new())];
-    match goal {
-        Goal::Newest => params.push(("applied", String::new())),
-        Goal::Index(index) => params.push(("applied", index.to_string())),
-        Goal::Rollout(id) => {
-            params.push(("applied", String::new()));
-            params.push(("push", id.to_string()));
-        }
-    }
-    requests.get((KV, prefix), &params)
+    requests.get((KV, prefix), &goal.params())
 }
 
 /// Waits until every node that syncs the keys below `prefix` has either applied the new values or
@@ -317,6 +345,29 @@ fn node_row(progress: &NodeProgress) -> Vec<String> {
         hashes.collect::<Vec<_>>().join(","),
         error_words.join(" "),
     ]
+}
+
+fn applications_table(applications: &[ApplicationStatus]) -> String {
+    if applications.is_empty() {
+        return String::new();
+    }
+    let header = ["Application", "State", "Instances", "Key", "Addresses"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    for application in applications {
+        let state = if application.current {
+            NodeState::Current
+        } else {
+            NodeState::Behind
+        };
+        rows.push(vec![
+            application.name.clone(),
+            state.name().to_owned(),
+            application.instances.to_string(),
+            application.key.clone(),
+            application.addresses.join(","),
+        ]);
+    }
+    table(&rows)
 }
 
 pub(super) fn listeners_table(listeners: &[Listener]) -> String {

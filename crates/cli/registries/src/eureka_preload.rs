@@ -1,7 +1,7 @@
 //! `eureka preload`: copies the instances of a running Eureka server to Tribune.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use tribune_client::outside::encoded;
 use tribune_registry::lenient;
 
 use crate::preload::{
-    self, CA_FLAG, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, Servers, TOKEN_FLAG,
+    self, CA_FLAG, COPY_KEY, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, Servers, TOKEN_FLAG,
 };
 use crate::server::{Call, Server, ServerError};
 
@@ -35,7 +35,8 @@ Tribune then still find those that have not.
         ),
         Flag::text(
             "to",
-            "URL of Tribune's port for Eureka. The default is http://127.0.0.1:8761/eureka.",
+            "URLs of Tribune's agents, separated by commas. The default is \
+             http://127.0.0.1:8761/eureka.",
         ),
         TOKEN_FLAG,
         CA_FLAG,
@@ -84,6 +85,8 @@ struct Instance {
     last_dirty_timestamp: u64,
     #[serde(default, deserialize_with = "lenient::nullable")]
     lease_info: LeaseInfo,
+    #[serde(default, deserialize_with = "lenient::text_map")]
+    metadata: BTreeMap<String, String>,
     #[serde(flatten)]
     other: Map<String, Json>,
 }
@@ -137,17 +140,17 @@ impl Copier for EurekaCopier {
         let tribune = &self.servers.tribune;
         let path = instance.path();
         let earlier = self.copied.borrow().get(&path).cloned();
-        if let Some(earlier) = earlier {
-            if earlier.has_same_state(instance) && self.renew(&path).await? {
-                return Ok(());
-            }
-            if earlier.overridden_status != instance.overridden_status {
-                // A registration cannot replace or remove an override.
-                let removal = format!("{path}/status");
-                let _ = tribune.send(call(tribune, Method::DELETE, removal)).await;
-            }
+        let is_unchanged = earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.has_same_state(instance));
+        if (is_unchanged && self.renew(&path).await?) || self.has_moved(&path).await? {
+            return Ok(());
         }
-        // If the application has registered with Tribune since, its newer description stays.
+        if earlier.is_some_and(|earlier| earlier.overridden_status != instance.overridden_status) {
+            // A registration cannot replace or remove an override.
+            let removal = format!("{path}/status");
+            let _ = tribune.send(call(tribune, Method::DELETE, removal)).await;
+        }
         let envelope = Envelope {
             instance: instance.clone(),
         };
@@ -175,15 +178,14 @@ impl Copier for EurekaCopier {
     async fn remove(&self, copy: &Instance) -> Result<(), ServerError> {
         let tribune = &self.servers.tribune;
         let path = copy.path();
-        let is_still_the_copy = match tribune.json(call(tribune, Method::GET, path.clone())).await {
-            Ok(Envelope { instance }) => instance.last_dirty_timestamp == copy.last_dirty_timestamp,
-            Err(error) if error.is_not_found() => false,
-            Err(error) => return Err(error),
-        };
-        if is_still_the_copy {
-            tribune
+        if !self.has_moved(&path).await? {
+            match tribune
                 .send(call(tribune, Method::DELETE, path.clone()))
-                .await?;
+                .await
+            {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
         }
         self.copied.borrow_mut().remove(&path);
         Ok(())
@@ -191,6 +193,19 @@ impl Copier for EurekaCopier {
 }
 
 impl EurekaCopier {
+    /// True if the application has registered this instance with Tribune itself.
+    async fn has_moved(&self, path: &str) -> Result<bool, ServerError> {
+        let tribune = &self.servers.tribune;
+        match tribune
+            .json(call(tribune, Method::GET, path.to_owned()))
+            .await
+        {
+            Ok(Envelope { instance }) => Ok(!instance.metadata.contains_key(COPY_KEY)),
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns false if Tribune does not have the instance.
     async fn renew(&self, path: &str) -> Result<bool, ServerError> {
         let tribune = &self.servers.tribune;
@@ -209,6 +224,7 @@ impl Instance {
     /// Makes the description older than the application's own. The application's first heartbeat to
     /// Tribune then makes it register, and its registration replaces the copy.
     fn mark_as_copy(&mut self) {
+        self.metadata.insert(COPY_KEY.to_owned(), true.to_string());
         // The server would replace 0 with the current time.
         self.last_dirty_timestamp = self.last_dirty_timestamp.saturating_sub(1).max(1);
         self.lease_info.duration_in_secs = match self.lease_info.duration_in_secs {
@@ -235,7 +251,7 @@ impl Instance {
         self.status == other.status
             && self.overridden_status == other.overridden_status
             && self.last_dirty_timestamp == other.last_dirty_timestamp
-            && self.other.get("metadata") == other.other.get("metadata")
+            && self.metadata == other.metadata
     }
 }
 

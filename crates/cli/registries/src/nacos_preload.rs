@@ -13,8 +13,8 @@ use tribune_nacos::CHECK_KEY;
 use tribune_nacos::names::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
 
 use crate::preload::{
-    self, CA_FLAG, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, REQUESTS_AT_ONCE_MAX, Servers,
-    TOKEN_FLAG,
+    self, CA_FLAG, COPY_KEY, Copier, Defaults, LEASE_MIN_S, ONCE_FLAG, REQUESTS_AT_ONCE_MAX,
+    Servers, TOKEN_FLAG,
 };
 use crate::server::{Call, Server, ServerError};
 
@@ -39,7 +39,7 @@ then still find those that have not. Persistent instances stay afterwards.
         ),
         Flag::text(
             "to",
-            "URL of Tribune's port for Nacos. The default is http://127.0.0.1:8848.",
+            "URLs of Tribune's agents, separated by commas. The default is http://127.0.0.1:8848.",
         ),
         Flag::list(
             "namespace-id",
@@ -60,8 +60,6 @@ const DEFAULTS: Defaults = Defaults {
     password_variable: "NACOS_PASSWORD",
 };
 const FORM: &str = "application/x-www-form-urlencoded";
-/// The key in the metadata that tells a copy from an application's own registration.
-const COPY_KEY: &str = "tribune.preloaded";
 /// The key in the metadata that sets the lease of an ephemeral instance, in milliseconds.
 const LEASE_KEY: &str = "preserved.heart.beat.timeout";
 const PAGE_SIZE: usize = 500;

@@ -20,12 +20,16 @@ use crate::server::{Server, ServerError};
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// A round waits only this long for the old server, so that the leases do not end meanwhile.
 const LIST_TIME_MAX: Duration = Duration::from_secs(8);
+/// After this time, a request to Tribune is sent to its next address.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(8);
 /// A server that has restarted answers before its clients have registered again. For this time
 /// after a failed round, the copies of the instances that it does not list are kept.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// A copy gets at least this lease, whatever its application has chosen, so that it lasts from one
 /// round to the next.
 pub const LEASE_MIN_S: u64 = 30;
+/// The key in the metadata that tells a copy from an application's own registration.
+pub const COPY_KEY: &str = "tribune.preloaded";
 pub const REQUESTS_AT_ONCE_MAX: usize = 16;
 
 pub const TOKEN_FLAG: Flag = Flag::text(
@@ -35,7 +39,8 @@ pub const TOKEN_FLAG: Flag = Flag::text(
 );
 pub const CA_FLAG: Flag = Flag::text(
     "ca-file",
-    "File with the CA certificates of both servers, if they use HTTPS.",
+    "File with the CA certificates of both servers, if they use HTTPS. For Tribune, the default \
+     is the file in CONSUL_CACERT.",
 );
 pub const ONCE_FLAG: Flag = Flag::bool(
     "once",
@@ -85,12 +90,9 @@ impl Servers {
         let Some(from) = flags.given("from") else {
             return Err(Failure::with_usage("Name the old server with -from"));
         };
-        let trusted = Arc::new(match flags.given("ca-file") {
-            Some(path) => Credentials::trusting(&read_file(path)?)
-                .ok_or_else(|| Failure::text(format!("{path} contains no certificate")))?,
-            None => Credentials::default(),
-        });
-        let mut old = Server::new(from, defaults.path, trusted.clone()).map_err(failed("-from"))?;
+        let ca_file = flags.given("ca-file");
+        let mut old =
+            Server::new(from, defaults.path, trusting(ca_file)?).map_err(failed("-from"))?;
         if let Some(password) = console.non_empty_variable(defaults.password_variable) {
             old.password = password;
         }
@@ -101,7 +103,10 @@ impl Servers {
             )));
         }
         let to = flags.text_or("to", defaults.tribune_address);
+        let usual_ca_file = console.non_empty_variable("CONSUL_CACERT");
+        let trusted = trusting(ca_file.or(usual_ca_file.as_deref()))?;
         let mut tribune = Server::new(to, defaults.path, trusted).map_err(failed("-to"))?;
+        tribune.time_max = WRITE_TIME_MAX;
         if let Some(path) = flags.given("token-file") {
             read_file(path)?.trim().clone_into(&mut tribune.password);
         } else if tribune.password.is_empty() {
@@ -222,6 +227,17 @@ impl Round {
             None => self.summary(),
         }
     }
+}
+
+/// Trusts the certificates in a file, or else those of the system.
+fn trusting(ca_file: Option<&str>) -> Result<Arc<Credentials>, Failure> {
+    let Some(path) = ca_file else {
+        return Ok(Arc::default());
+    };
+    let credentials = Credentials::trusting(&read_file(path)?);
+    let credentials =
+        credentials.ok_or_else(|| Failure::text(format!("{path} contains no certificate")))?;
+    Ok(Arc::new(credentials))
 }
 
 fn read_file(path: &str) -> Result<String, Failure> {

@@ -1,5 +1,6 @@
-//! A server that speaks the HTTP protocol of Eureka or Nacos.
+//! A server that speaks the HTTP protocol of Eureka or Nacos, at one or several addresses.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,17 +11,18 @@ use serde::de::DeserializeOwned;
 use tribune_client::outside::{self, Limits};
 use tribune_client::tls::Credentials;
 
-const LIMITS: Limits = Limits {
-    time: Duration::from_secs(30),
-    bytes: 256 << 20,
-};
+const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The most characters of a response that an error quotes.
 const QUOTE_CHARS_MAX: usize = 200;
 
 /// It contains a password, so it does not implement `Debug`.
 pub struct Server {
-    /// The URL without credentials, and without a slash at its end.
-    pub url: String,
+    /// The URL of each machine, without credentials, and without a slash at its end.
+    urls: Vec<String>,
+    /// The position of the URL that has answered last.
+    current: Cell<usize>,
+    /// How long one request to one URL may take.
+    pub time_max: Duration,
     pub user: String,
     pub password: String,
     trusted: Arc<Credentials>,
@@ -46,13 +48,22 @@ pub enum ServerError {
 }
 
 impl ServerError {
+    /// True if another machine may answer the same request.
+    fn is_failure_of_server(&self) -> bool {
+        match self {
+            ServerError::Unreachable { .. } => true,
+            ServerError::Refused { status, .. } => status.is_server_error(),
+            ServerError::InvalidUrl | ServerError::Unreadable { .. } => false,
+        }
+    }
+
     pub fn is_not_found(&self) -> bool {
         matches!(self, ServerError::Refused { status, .. } if *status == StatusCode::NOT_FOUND)
     }
 }
 
 /// One request. Secrets belong into `authorization` or `body`, because errors quote the path.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Call {
     pub method: Method,
     /// The path below the server's URL, with its query.
@@ -63,39 +74,57 @@ pub struct Call {
 }
 
 impl Server {
-    /// Parses an address as applications have it in their settings. The scheme and the path may be
-    /// missing, and there may be credentials. Of a list of URLs, the first counts.
+    /// Parses addresses as applications have them in their settings, separated by commas. Schemes
+    /// and paths may be missing. The credentials of the first address are used for all.
     pub fn new(
-        address: &str,
+        addresses: &str,
         default_path: &str,
         trusted: Arc<Credentials>,
     ) -> Result<Server, ServerError> {
-        let address = first_url(address).trim();
-        let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
-        let (credentials, location) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-        let location = location.trim_end_matches('/');
-        let url = if location.contains('/') {
-            format!("{scheme}://{location}")
-        } else {
-            format!("{scheme}://{location}{default_path}")
-        };
-        let is_valid = url.parse::<Uri>().is_ok_and(|uri| uri.host().is_some());
-        if !is_valid || !["http", "https"].contains(&scheme) {
-            return Err(ServerError::InvalidUrl);
+        let mut urls = Vec::new();
+        let mut first_credentials = None;
+        for address in split_addresses(addresses) {
+            let (url, credentials) = parse_address(address, default_path)?;
+            urls.push(url);
+            first_credentials.get_or_insert(credentials);
         }
+        let credentials = first_credentials.ok_or(ServerError::InvalidUrl)?;
+        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         Ok(Server {
-            url,
+            urls,
+            current: Cell::new(0),
+            time_max: Duration::from_secs(30),
             user: decoded(user),
             password: decoded(password),
             trusted,
         })
     }
 
-    /// Returns the body of a successful response.
+    /// Returns the body of a successful response. If one address fails, the others are tried.
     pub async fn send(&self, call: Call) -> Result<Bytes, ServerError> {
-        let url = format!("{}/{}", self.url, call.path);
+        let in_turn = self
+            .urls
+            .iter()
+            .enumerate()
+            .cycle()
+            .skip(self.current.get());
+        let mut result = Err(ServerError::InvalidUrl);
+        for (position, url) in in_turn.take(self.urls.len()) {
+            result = self.send_to(url, call.clone()).await;
+            if !result
+                .as_ref()
+                .is_err_and(ServerError::is_failure_of_server)
+            {
+                self.current.set(position);
+                break;
+            }
+        }
+        result
+    }
+
+    async fn send_to(&self, base_url: &str, call: Call) -> Result<Bytes, ServerError> {
+        let url = format!("{base_url}/{}", call.path);
         let mut request = Request::builder()
             .method(call.method)
             .uri(&url)
@@ -110,13 +139,17 @@ impl Server {
             }
         }
         let unreachable = |cause: String| ServerError::Unreachable {
-            url: self.url.clone(),
+            url: base_url.to_owned(),
             cause,
+        };
+        let limits = Limits {
+            time: self.time_max,
+            bytes: ANSWER_BYTES_MAX,
         };
         let request = request
             .body(Bytes::from(call.body))
             .map_err(|error| unreachable(error.to_string()))?;
-        let response = outside::send(request, &self.trusted, LIMITS)
+        let response = outside::send(request, &self.trusted, limits)
             .await
             .map_err(|error| unreachable(error.to_string()))?;
         if response.status().is_success() {
@@ -133,20 +166,50 @@ impl Server {
     pub async fn json<T: DeserializeOwned>(&self, call: Call) -> Result<T, ServerError> {
         let body = self.send(call).await?;
         serde_json::from_slice(&body).map_err(|cause| ServerError::Unreadable {
-            url: self.url.clone(),
+            url: self.urls.join(","),
             cause,
         })
     }
 }
 
-/// A password may contain a comma too, so a URL ends only at a comma that precedes a scheme.
-fn first_url(list: &str) -> &str {
-    let mut splits = list.match_indices(',').map(|(at, _)| list.split_at(at));
-    let found = splits.find(|(_, rest)| {
-        let next = rest.trim_start_matches([',', ' ']);
-        next.starts_with("http://") || next.starts_with("https://")
-    });
-    found.map_or(list, |(first, _)| first)
+/// Splits a list at its commas. A comma before an `@` belongs to a password, unless a scheme
+/// follows.
+fn split_addresses(list: &str) -> Vec<&str> {
+    let mut addresses = Vec::new();
+    let mut rest = list;
+    loop {
+        let mut splits = rest.match_indices(',').map(|(at, _)| rest.split_at(at));
+        let found = splits.find(|(_, after)| {
+            let after = after.trim_start_matches([',', ' ']);
+            after.starts_with("http://") || after.starts_with("https://") || !after.contains('@')
+        });
+        let (address, after) = found.unwrap_or((rest, ""));
+        addresses.push(address.trim());
+        rest = after.trim_start_matches([',', ' ']);
+        if rest.is_empty() {
+            return addresses;
+        }
+    }
+}
+
+/// Returns the URL of an address, and its credentials.
+fn parse_address<'a>(
+    address: &'a str,
+    default_path: &str,
+) -> Result<(String, &'a str), ServerError> {
+    let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
+    let (credentials, location) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let location = location.trim_end_matches('/');
+    let url = if location.contains('/') {
+        format!("{scheme}://{location}")
+    } else {
+        format!("{scheme}://{location}{default_path}")
+    };
+    let is_valid = url.parse::<Uri>().is_ok_and(|uri| uri.host().is_some());
+    if !is_valid || !["http", "https"].contains(&scheme) {
+        return Err(ServerError::InvalidUrl);
+    }
+    Ok((url, credentials))
 }
 
 #[cfg(test)]
@@ -157,16 +220,15 @@ mod tests {
     fn an_address_is_understood_as_applications_write_it() {
         let parse = |address| Server::new(address, "/eureka", Arc::default());
         for address in ["host:1", "http://host:1/", "http://u:p@host:1/eureka/"] {
-            assert_eq!(parse(address).unwrap().url, "http://host:1/eureka");
+            assert_eq!(parse(address).unwrap().urls, ["http://host:1/eureka"]);
         }
         let server = parse("https://admin:p%40ss@host/registry").unwrap();
-        assert_eq!(server.url, "https://host/registry");
+        assert_eq!(server.urls, ["https://host/registry"]);
         assert_eq!((&*server.user, &*server.password), ("admin", "p@ss"));
         let server = parse("http://u:p,q@a:1/eureka, http://u:p@b:1/eureka").unwrap();
-        assert_eq!(
-            (&*server.url, &*server.password),
-            ("http://a:1/eureka", "p,q")
-        );
+        assert_eq!(server.urls, ["http://a:1/eureka", "http://b:1/eureka"]);
+        assert_eq!(server.password, "p,q");
+        assert_eq!(parse("a:1,b:1,").unwrap().urls, server.urls);
         assert!(parse("ftp://host").is_err() && parse("a b").is_err());
     }
 }

@@ -79,6 +79,9 @@ pub async fn answer(nacos: &Nacos, session: &Session, payload: &Payload) -> Byte
             request_id,
         },
     };
+    if method != Method::ServerCheck && !session.pushes.await_stream().await {
+        return call.responder.not_set_up();
+    }
     let answer = call.carry_out(method).await;
     answer.unwrap_or_else(|error| call.responder.error(&error))
 }
@@ -119,7 +122,10 @@ impl Call<'_> {
     }
 
     async fn hold(&self, service: &ServiceKey, wanted: Vec<SentInstance>) -> Result<(), HttpError> {
-        let operation = naming::operation("Nacos.Register", Effect::Write, Some(service));
+        let mut operation = naming::operation("Nacos.Register", Effect::Write, Some(service));
+        if let [only] = wanted.as_slice() {
+            operation = operation.with("instance", only.address());
+        }
         let work = self.session.held.replace(&self.client, service, wanted);
         self.run(&operation, work).await
     }
@@ -127,7 +133,8 @@ impl Call<'_> {
     /// Also removes the named instance if an earlier connection has registered it, or if an earlier
     /// attempt to remove it has failed.
     async fn let_go(&self, service: &ServiceKey, named: &SentInstance) -> Result<(), HttpError> {
-        let operation = naming::operation("Nacos.Deregister", Effect::Write, Some(service));
+        let operation = naming::operation("Nacos.Deregister", Effect::Write, Some(service))
+            .with("instance", named.address());
         let work = async {
             let held = &self.session.held;
             held.replace(&self.client, service, Vec::new()).await?;
@@ -146,7 +153,9 @@ impl Call<'_> {
     async fn persist(&self, request: NamingRequest) -> Result<Bytes, HttpError> {
         let service = request.service()?;
         let sent = &request.instance;
-        let operation = |name| naming::operation(name, Effect::Write, Some(&service));
+        let operation = |name| {
+            naming::operation(name, Effect::Write, Some(&service)).with("instance", sent.address())
+        };
         match request.action.as_str() {
             "registerInstance" => {
                 let work = naming::register(&self.client, &service, sent, &Lifetime::Persistent);
@@ -224,8 +233,6 @@ impl Call<'_> {
             Err(error) if error.is_fault => return Ok(self.responder.config_unavailable(&error)),
             Err(error) => return Err(error),
         };
-        let md5 = config.as_ref().map_or("", |config| &config.md5);
-        self.session.note_fetched(request.spelled_key(), md5);
         let Some(config) = config else {
             return Ok(self.responder.config_not_found());
         };

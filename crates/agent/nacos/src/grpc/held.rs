@@ -91,7 +91,8 @@ impl HeldInstances {
     }
 
     async fn release_one(&self, gate: &Gate, held: &HeldInstance) -> Result<(), HttpError> {
-        let operation = operation("Nacos.Disconnect", Effect::Write, Some(&held.service));
+        let operation = operation("Nacos.Disconnect", Effect::Write, Some(&held.service))
+            .with("instance", held.sent.address());
         let work = Box::pin(self.deregister(&held.client, held));
         gate.run(&held.client, &operation, work).await
     }

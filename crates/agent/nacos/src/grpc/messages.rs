@@ -18,6 +18,8 @@ const SUCCESS: u16 = 200;
 const FAILURE: u16 = 500;
 /// The error code that makes a client delete its copy of a configuration.
 const CONFIG_NOT_FOUND: u16 = 300;
+/// The error code that makes a client set up a new connection.
+const NOT_SET_UP: u16 = 301;
 /// The only error code after which the clients in all languages use their own copy.
 const CONFIG_UNAVAILABLE: u16 = 400;
 /// The longest text of an error, which may quote the request.
@@ -191,6 +193,16 @@ impl Responder {
             answer,
         };
         payload::encode(self.type_name, &response)
+    }
+
+    /// Answers a call on a connection without a stream. A client makes such calls if its gRPC
+    /// library has silently replaced a closed connection.
+    pub fn not_set_up(&self) -> Bytes {
+        self.failure(
+            "ErrorResponse",
+            NOT_SET_UP,
+            "this connection has not been set up",
+        )
     }
 
     pub fn config_not_found(&self) -> Bytes {

@@ -9,7 +9,6 @@ mod calls;
 mod concurrently;
 mod connection;
 mod held;
-mod isolation;
 mod messages;
 mod payload;
 mod pushes;
@@ -26,7 +25,6 @@ use tribune_http_server::clients::Clients;
 use tribune_http_server::{Listener, LostConnection, ServerLimits, Service as _};
 use tribune_os::net::tcp::is_client_gone;
 
-pub(crate) use self::isolation::send_clients_away;
 pub(crate) use self::renewals::keep_renewing;
 pub(crate) use self::session::Sessions;
 use crate::Nacos;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::SendStream;
-use tokio::sync::oneshot;
+use tokio::sync::{SetOnce, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tribune_base::clock::wall_ms;
@@ -21,6 +21,8 @@ use super::messages::Push;
 
 /// How long a client may take to acknowledge a push. Nacos drops a silent client after this time.
 const ACK_TIME_MAX: Duration = Duration::from_secs(25);
+/// How long the first call of a client may arrive before its stream.
+const STREAM_DELAY_MAX: Duration = Duration::from_millis(300);
 /// A connection is closed if more than this waits to be sent to its client.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
@@ -28,6 +30,8 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 pub struct Pushes {
     state: Mutex<State>,
     unsent_bytes: Arc<AtomicUsize>,
+    /// Set when the client opens its stream.
+    opened: SetOnce<()>,
     /// Cancelled when the client has failed. The connection is closed, and its instances removed.
     pub broken: CancellationToken,
     /// Cancelled when the client must connect again. Its instances stay registered meanwhile.
@@ -59,7 +63,7 @@ impl Pushes {
     /// Sets the stream. Returns false if the connection already has one.
     pub fn open(&self, stream: SendStream<Bytes>) -> bool {
         let mut state = self.state();
-        let is_first = state.stream.is_none();
+        let is_first = self.opened.set(()).is_ok();
         if is_first {
             state.stream = Some(stream);
         }
@@ -67,7 +71,12 @@ impl Pushes {
     }
 
     pub fn is_open(&self) -> bool {
-        self.state().stream.is_some()
+        self.opened.initialized()
+    }
+
+    /// Returns true if the client has opened its stream, or does so very soon.
+    pub async fn await_stream(&self) -> bool {
+        self.is_open() || timeout(STREAM_DELAY_MAX, self.opened.wait()).await.is_ok()
     }
 
     /// Sends a push that clients do not acknowledge.

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::task::{Task, boxed, spawn};
@@ -24,8 +23,8 @@ const INTERESTS_MAX: usize = 10_000;
 /// A subscriber gets the list once more after this time, even without a change. Some clients ignore
 /// the response to a subscription, and others let a late response overwrite a newer push.
 const FIRST_PUSH_DELAY: Duration = Duration::from_millis(500);
-/// A client that has not fetched a changed configuration after this time is told again. Some
-/// clients overlook a push that arrives while they are fetching the version before.
+/// A client that does not listen with the new hash after this time is told of a change again. Some
+/// clients overlook a push that arrives while they are busy with an earlier one.
 const REMINDER_PAUSE: Duration = Duration::from_secs(3);
 
 /// The sessions of all open connections, by their ids.
@@ -52,6 +51,21 @@ impl Sessions {
         lock(&self.0).remove(&session.id);
     }
 
+    /// Closes all connections, because the agent reaches no leader. Their instances stay
+    /// registered.
+    pub fn dismiss_all(&self) {
+        let sessions = self.all();
+        if !sessions.is_empty() {
+            tracing::warn!(
+                connections = sessions.len(),
+                "asking Nacos' clients to try another agent, because this one reaches no leader"
+            );
+        }
+        for session in sessions {
+            session.pushes.dismissed.cancel();
+        }
+    }
+
     pub(super) fn all(&self) -> Vec<Arc<Session>> {
         lock(&self.0).values().filter_map(Weak::upgrade).collect()
     }
@@ -64,14 +78,8 @@ pub struct Session {
     pub application: OnceLock<String>,
     pub pushes: Arc<Pushes>,
     pub held: HeldInstances,
-    interests: Mutex<BTreeMap<Interest, Pusher>>,
-}
-
-/// The task that pushes the changes of one thing that the client follows.
-struct Pusher {
-    _task: AbortOnDropHandle<()>,
-    /// For a configuration, tells the task which version the client has fetched.
-    fetched: Option<watch::Sender<String>>,
+    /// The task that pushes the changes of each thing that the client follows.
+    interests: Mutex<BTreeMap<Interest, AbortOnDropHandle<()>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,25 +97,13 @@ impl Session {
     ) -> Result<(), HttpError> {
         let interest = Interest::Service(Box::new((service.clone(), filter.clone())));
         let task = push_lists(self.pushes.clone(), service, filter, watch);
-        let fetched = None;
-        self.follow(interest, boxed(task), fetched)
+        self.follow(interest, boxed(task))
     }
 
     pub fn listen(&self, listener: Listener) -> Result<(), HttpError> {
         let interest = Interest::Config(Box::new(listener.spelled.clone()));
-        let (fetched, receiver) = watch::channel(String::new());
-        let task = push_changes(self.pushes.clone(), listener, receiver);
-        self.follow(interest, boxed(task), Some(fetched))
-    }
-
-    /// Notes that the client has fetched a configuration. The hash of an absent one is empty.
-    pub fn note_fetched(&self, spelled: SpelledKey, md5: &str) {
-        let interests = lock(&self.interests);
-        if let Some(pusher) = interests.get(&Interest::Config(Box::new(spelled)))
-            && let Some(fetched) = &pusher.fetched
-        {
-            fetched.send_replace(md5.to_owned());
-        }
+        let task = push_changes(self.pushes.clone(), listener);
+        self.follow(interest, boxed(task))
     }
 
     pub fn forget(&self, interest: &Interest) {
@@ -115,23 +111,14 @@ impl Session {
     }
 
     /// Starts the task for an interest, in place of an earlier one.
-    fn follow(
-        &self,
-        interest: Interest,
-        task: Task,
-        fetched: Option<watch::Sender<String>>,
-    ) -> Result<(), HttpError> {
+    fn follow(&self, interest: Interest, task: Task) -> Result<(), HttpError> {
         let mut interests = lock(&self.interests);
         if interests.len() >= INTERESTS_MAX && !interests.contains_key(&interest) {
             return Err(HttpError::bad(format!(
                 "a connection may follow at most {INTERESTS_MAX} services and configurations"
             )));
         }
-        let pusher = Pusher {
-            _task: AbortOnDropHandle::new(spawn(task)),
-            fetched,
-        };
-        interests.insert(interest, pusher);
+        interests.insert(interest, AbortOnDropHandle::new(spawn(task)));
         Ok(())
     }
 }
@@ -168,15 +155,11 @@ async fn push_lists(
     }
 }
 
-/// Tells the client of each change, until it has fetched the new version. `fetched` receives the
-/// hash of each version that it fetches.
-async fn push_changes(
-    pushes: Arc<Pushes>,
-    mut listener: Listener,
-    mut fetched: watch::Receiver<String>,
-) {
+/// Tells the client of each change, and keeps reminding it. When the client listens with its new
+/// version, another task replaces this one.
+async fn push_changes(pushes: Arc<Pushes>, mut listener: Listener) {
     loop {
-        let is_outdated = !listener.has_fetched;
+        let is_outdated = listener.is_outdated;
         tokio::select! {
             change = listener.next_change() => {
                 if let Err(TokenIsGone) = change {
@@ -184,10 +167,6 @@ async fn push_changes(
                 }
             }
             () = sleep(REMINDER_PAUSE), if is_outdated => {}
-            Ok(()) = fetched.changed() => {
-                listener.note_fetched(&fetched.borrow_and_update());
-                continue;
-            }
         }
         let acknowledged = pushes.send(&Push::Config(&listener.spelled));
         acknowledged.await;

@@ -67,6 +67,7 @@ async fn route(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, Htt
         ("PUT" | "PATCH", "v1/ns/instance") => naming::update(nacos, client, call).await,
         ("DELETE", "v1/ns/instance") => naming::deregister(nacos, client, call).await,
         ("PUT", "v1/ns/instance/beat") => naming::beat(nacos, client, call).await,
+        ("GET", "v1/ns/instance") => naming::one_instance(nacos, client, call).await,
         ("GET", "v1/ns/instance/list") => naming::instances(nacos, client, call).await,
         ("GET", "v1/ns/service/list") => naming::services(nacos, client, call).await,
         ("GET", "v1/ns/operator/metrics") => Ok(naming::status(client)),
@@ -88,6 +89,7 @@ async fn login(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, Htt
         effect: Effect::Read,
         subject_kind: "user",
         subject: String::new(),
+        details: Vec::new(),
     };
     let check = reads::check_token(client);
     nacos.gate.run(client, &operation, Box::pin(check)).await?;

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use serde::Serialize;
 use tribune_base::clock::wall_ms;
+use tribune_cluster::ClusterError;
 use tribune_http_api::HttpError;
 use tribune_http_server::Reply;
 use tribune_registry::{Client, Effect, instances, lenient, reads};
 
 use super::{Call, json};
 use crate::Nacos;
-use crate::instance::{Lifetime, SentInstance, beat_interval_ms};
+use crate::instance::{Host, Lifetime, SentInstance, beat_interval_ms};
 use crate::names::{Scope, ServiceKey};
 use crate::naming::{self, HostFilter, Page, operation};
 
@@ -29,6 +30,13 @@ struct BeatAnswer {
 }
 
 #[derive(Serialize)]
+struct OneInstance<'a> {
+    service: String,
+    #[serde(flatten)]
+    host: &'a Host,
+}
+
+#[derive(Serialize)]
 struct ServiceNames {
     count: usize,
     doms: Vec<String>,
@@ -42,7 +50,8 @@ struct ServerStatus {
 pub async fn register(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let (service, sent) = (service(call)?, instance(call)?);
     let lifetime = lifetime(call)?;
-    let operation = operation("Nacos.Register", Effect::Write, Some(&service));
+    let operation =
+        operation("Nacos.Register", Effect::Write, Some(&service)).with("instance", sent.address());
     let work = naming::register(client, &service, &sent, &lifetime);
     nacos.gate.run(client, &operation, Box::pin(work)).await?;
     Ok(ok())
@@ -50,17 +59,19 @@ pub async fn register(nacos: &Nacos, client: &Client, call: &Call) -> Result<Rep
 
 pub async fn update(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let (service, sent) = (service(call)?, instance(call)?);
-    let operation = operation("Nacos.UpdateInstance", Effect::Write, Some(&service));
+    let operation = operation("Nacos.UpdateInstance", Effect::Write, Some(&service))
+        .with("instance", sent.address());
     let work = naming::update(client, &service, &sent);
     nacos.gate.run(client, &operation, Box::pin(work)).await?;
     Ok(ok())
 }
 
 pub async fn deregister(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
-    let service = service(call)?;
-    let id = instance(call)?.id(&service);
+    let (service, sent) = (service(call)?, instance(call)?);
+    let id = sent.id(&service);
     let lifetime = lifetime(call)?;
-    let operation = operation("Nacos.Deregister", Effect::Write, Some(&service));
+    let operation = operation("Nacos.Deregister", Effect::Write, Some(&service))
+        .with("instance", sent.address());
     let work = naming::deregister(client, &service, &id, |stored| *stored == lifetime);
     nacos.gate.run(client, &operation, Box::pin(work)).await?;
     Ok(ok())
@@ -101,12 +112,33 @@ pub async fn beat(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, 
     }))
 }
 
+pub async fn one_instance(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
+    let (service, sent) = (service(call)?, instance(call)?);
+    let operation = operation("Nacos.Instances", Effect::Read, Some(&service));
+    let work = naming::list(client, &service);
+    let list = nacos.gate.run(client, &operation, Box::pin(work)).await?;
+    Ok(match list.host(&sent.ip, sent.port) {
+        Some(host) => json(&OneInstance {
+            service: service.grouped_name(),
+            host,
+        }),
+        None => Reply::text(StatusCode::NOT_FOUND, "no such instance is registered"),
+    })
+}
+
 pub async fn instances(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
     let service = service(call)?;
     let is_healthy_only = call.flag("healthyOnly")?.unwrap_or(false);
     let filter = HostFilter::new(call.get("clusters"), is_healthy_only)?;
     let operation = operation("Nacos.Instances", Effect::Read, Some(&service));
-    let work = naming::list(client, &service);
+    let work = async {
+        // These clients ask any of their agents each time, so an outdated list would alternate with
+        // a current one. After an error, they ask the next agent.
+        if nacos.isolation.is_cut_off() {
+            return Err(ClusterError::NoLeader.into());
+        }
+        naming::list(client, &service).await
+    };
     let list = nacos.gate.run(client, &operation, Box::pin(work)).await?;
     let mut info = list.info(&service, &filter, wall_ms());
     // Clients of version 1 expect the form GROUP@@NAME here.

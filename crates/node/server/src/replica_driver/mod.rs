@@ -424,7 +424,7 @@ fn report_notice(notice: Notice) {
             service = %check.service_name,
             instance = %check.service_id,
             lease = %check.timeout,
-            "removed an instance, because its application has stopped renewing its lease"
+            "removed an instance, because its lease was not renewed in time"
         ),
         Notice::Returned(server) => {
             tracing::info!(name = %server.name, address = server.address, "a server is back");

@@ -89,7 +89,7 @@ fn a_refused_request_gets_an_error_and_an_audit_line_instead_of_an_empty_list() 
 fn an_instance_without_heartbeats_leaves_and_is_told_to_register_again() {
     let mut registry = Registry::start();
     registry.register("orders", 1);
-    let log = "has stopped renewing its lease";
+    let log = "its lease was not renewed in time";
     registry.agent.process.wait_for_log(log).unwrap();
     let heartbeat = registry.eureka(APP_TOKEN, "PUT", "apps/ORDERS/one", None);
     assert_eq!(heartbeat.status, 404);
@@ -185,4 +185,42 @@ fn after_a_restore_an_instance_is_told_to_register_again() {
     assert_eq!(heartbeat(), 404);
     registry.register("orders", 90);
     assert_eq!(heartbeat(), 200);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn preload_uses_the_next_address_and_leaves_a_moved_instance_alone() {
+    let (old, new) = (Registry::start(), Registry::start());
+    // The old server's description is the newer one, so only preload can keep it out.
+    new.register("orders", 90);
+    old.register("orders", 90);
+    old.eureka(APP_TOKEN, "PUT", "apps/ORDERS/one/status?value=DOWN", None);
+    let status = new
+        .command(&["eureka", "preload", "-once"])
+        .arg(format!("-from=app:{APP_TOKEN}@{}", old.port(8761)))
+        .arg(format!("-to={},{}", new.port(1), new.port(8761)))
+        .status();
+    assert!(status.unwrap().success());
+    assert_eq!(new.passing("orders"), ["10.0.0.1"]);
+    wait_until_equal("the audit log names the status", &true, || {
+        Ok(old.audit_log().contains("status DOWN"))
+    })
+    .unwrap();
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_delta_calls_each_registration_an_addition() {
+    let registry = Registry::start();
+    let action = || {
+        let body = registry.eureka(APP_TOKEN, "GET", "apps/delta", None).text();
+        let delta: Value = serde_json::from_str(&body).unwrap();
+        delta["applications"]["application"][0]["instance"][0]["actionType"].clone()
+    };
+    registry.register("orders", 90);
+    registry.applications();
+    registry.eureka(APP_TOKEN, "PUT", "apps/ORDERS/one/status?value=DOWN", None);
+    assert_eq!(action(), "MODIFIED");
+    registry.register("orders", 90);
+    assert_eq!(action(), "ADDED");
 }

@@ -57,6 +57,12 @@ fn a_disabled_instance_stays_disabled_when_its_client_registers_again() {
     let hosts = registry.hosts(APP_TOKEN, "serviceName=orders");
     assert_eq!(hosts[0]["weight"], 0.25);
 
+    send("POST", "&enabled=false");
+    assert_eq!(registry.passing("orders"), [""; 0]);
+    send("PUT", "&enabled=true");
+    let found = registry.nacos(APP_TOKEN, "GET", instance).text();
+    assert!(found.contains(r#""enabled":true"#), "{found}");
+
     send("PUT", "&weight=0");
     assert_eq!(registry.passing("orders"), [""; 0]);
     let hosts = registry.hosts(APP_TOKEN, "serviceName=orders");

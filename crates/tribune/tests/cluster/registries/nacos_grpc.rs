@@ -1,5 +1,7 @@
 //! The gRPC protocol of Nacos 2 and 3, with a minimal client.
 
+use std::process::Stdio;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
@@ -192,10 +194,20 @@ fn a_listener_is_told_of_a_change_and_is_listed_as_outdated_until_it_has_it() {
         await_listing(false);
         let config = client.call("ConfigQueryRequest", &query).await;
         assert_eq!(config["content"], "7");
-        await_listing(true);
+        assert_eq!(client.next_push().await["dataId"], "app", "a reminder");
         let current = listen(&config["md5"]);
         let response = client.call("ConfigBatchListenRequest", &current).await;
         assert_eq!(response["changedConfigs"], json!([]));
+        await_listing(true);
+        let output = registry
+            .command(&["kv", "applied", "nacos/"])
+            .stdout(Stdio::piped())
+            .output();
+        let table = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(
+            table.contains("shop") && table.contains("current"),
+            "{table}"
+        );
 
         let refusal = client.call("LockOperationRequest", &json!({})).await;
         let message = "Tribune does not support LockOperationRequest";
@@ -263,5 +275,23 @@ fn a_subscriber_whose_token_is_deleted_is_disconnected() {
         let route = format!("acl/token/{}", token["AccessorID"].as_str().unwrap());
         registry.send(MANAGEMENT_TOKEN, "DELETE", &route, &json!({}));
         while let Some(Ok(_)) = client.pushes.stream.data().await {}
+    });
+    wait_until_equal("the denial is in the audit log", &true, || {
+        Ok(registry.audit_log().contains("Nacos.FollowService"))
+    })
+    .unwrap();
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_call_on_a_connection_without_a_stream_makes_the_client_connect_again() {
+    let registry = Registry::start();
+    run(async {
+        let socket = TcpStream::connect(registry.port(9848)).await.unwrap();
+        let (mut requests, connection) = h2::client::handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        let check = frame("HealthCheckRequest", &json!({}));
+        let (_request, mut response) = open(&mut requests, "/Request/request", check).await;
+        assert_eq!(response.next().await["errorCode"], 301);
     });
 }
