@@ -60,6 +60,8 @@ def test_one_pass_copies_every_field_and_status(deployment: Deployment, eureka: 
     expected = registrations(eureka, "mail")
     for copy in expected.values():
         copy["metadata"] |= COPY_MARK
+        # A copy is a little older, so that the application's own registration replaces it.
+        copy["lastDirtyTimestamp"] = str(int(copy["lastDirtyTimestamp"]) - 1)
     deployment.client.process.wait_for(expected, lambda: registrations(tribune, "mail"), "copies")
     assert len(deployment.client.api.get("/v1/health/service/mail?passing")) == 1
 

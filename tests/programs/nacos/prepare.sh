@@ -21,7 +21,7 @@ logger=org.slf4j:slf4j-simple:1.7.36
 class_path java-1 com.alibaba.nacos:nacos-client:1.4.8 $logger
 class_path java-2 com.alibaba.nacos:nacos-client:2.5.1 $logger
 class_path java-3 com.alibaba.nacos:nacos-client:3.2.1 $logger
-class_path dubbo org.apache.dubbo:dubbo:3.3.6 com.alibaba.nacos:nacos-client:2.5.1 $logger
+class_path dubbo org.apache.dubbo:dubbo:3.3.7 com.alibaba.nacos:nacos-client:2.5.1 $logger
 
 npm install --silent --no-audit --no-fund --ignore-scripts --prefix=. nacos@2.6.3
 

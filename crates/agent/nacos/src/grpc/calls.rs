@@ -1,11 +1,15 @@
 //! Answers the requests that a client sends through the unary method.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use tribune_http_api::HttpError;
 use tribune_registry::{Client, Effect, Operation};
 
-use super::messages::{Answer, ConfigRequest, Identified, ListenRequest, NamingRequest, Responder};
+use super::messages::{
+    Answer, ConfigRequest, Identified, ListenRequest, NamingRequest, Responder, makes_client_switch,
+};
 use super::payload::Payload;
 use super::session::{Interest, Session};
 use crate::Nacos;
@@ -13,6 +17,9 @@ use crate::configs::{self, Publication};
 use crate::instance::{Lifetime, SentInstance};
 use crate::names::{ConfigKey, ServiceKey, check_not_too_long};
 use crate::naming::{self, HostFilter, Page};
+
+/// Clients give up on a call after three seconds, part of which it spends in the network.
+const CLIENT_PATIENCE: Duration = Duration::from_millis(2500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
@@ -82,7 +89,11 @@ pub async fn answer(nacos: &Nacos, session: &Session, payload: &Payload) -> Byte
     if method != Method::ServerCheck && !session.pushes.await_stream().await {
         return call.responder.not_set_up();
     }
+    let started_at = Instant::now();
     let answer = call.carry_out(method).await;
+    if answer.as_ref().is_err_and(makes_client_switch) || started_at.elapsed() >= CLIENT_PATIENCE {
+        session.note_disappointment();
+    }
     answer.unwrap_or_else(|error| call.responder.error(&error))
 }
 

@@ -69,7 +69,7 @@ pub async fn serve(nacos: Arc<Nacos>, mut socket: Socket, tls: Option<Tls>, clie
     // A registration that is under way must end first, or its instance would be left behind.
     while requests.join_next().await.is_some() {}
     nacos.sessions.close(&session);
-    if !session.pushes.dismissed.is_cancelled() {
+    if !session.may_be_moving() {
         Box::pin(session.held.release(&nacos.gate)).await;
     }
 }

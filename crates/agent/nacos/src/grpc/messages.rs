@@ -176,6 +176,12 @@ struct Response<'a> {
     answer: Answer<'a>,
 }
 
+/// True for a failure of the agent or the cluster. It gets the type `ErrorResponse`, after which
+/// the client tries again and then changes servers. Any other error would be the same everywhere.
+pub fn makes_client_switch(error: &HttpError) -> bool {
+    error.is_fault || error.status() == StatusCode::TOO_MANY_REQUESTS
+}
+
 /// Encodes the response to one request.
 pub struct Responder {
     pub type_name: &'static str,
@@ -213,10 +219,8 @@ impl Responder {
         self.failure(self.type_name, CONFIG_UNAVAILABLE, error.text())
     }
 
-    /// A failure of the agent gets the type `ErrorResponse`, after which the client tries again and
-    /// then changes servers. Any other error would be the same everywhere.
     pub fn error(&self, error: &HttpError) -> Bytes {
-        if error.is_fault || error.status() == StatusCode::TOO_MANY_REQUESTS {
+        if makes_client_switch(error) {
             self.failure("ErrorResponse", FAILURE, error.text())
         } else {
             self.failure(self.type_name, error.status().as_u16(), error.text())

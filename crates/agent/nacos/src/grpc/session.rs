@@ -27,6 +27,10 @@ const FIRST_PUSH_DELAY: Duration = Duration::from_millis(500);
 /// clients overlook a push that arrives while they are busy with an earlier one.
 const REMINDER_PAUSE: Duration = Duration::from_secs(3);
 
+/// A client whose call has failed, or has taken too long, may close its connection in order to try
+/// another agent. For this time, a closed connection does not mean that its application has ended.
+const DISTRUST_TIME: Duration = Duration::from_secs(30);
+
 /// The sessions of all open connections, by their ids.
 #[derive(Default)]
 pub struct Sessions(Mutex<HashMap<String, Weak<Session>>>);
@@ -42,6 +46,7 @@ impl Sessions {
             application: OnceLock::new(),
             pushes: Arc::default(),
             interests: Mutex::default(),
+            disappointed_at: Mutex::default(),
         });
         lock(&self.0).insert(id, Arc::downgrade(&session));
         session
@@ -80,6 +85,8 @@ pub struct Session {
     pub held: HeldInstances,
     /// The task that pushes the changes of each thing that the client follows.
     interests: Mutex<BTreeMap<Interest, AbortOnDropHandle<()>>>,
+    /// When the cluster last failed one of the client's calls, or answered it too late.
+    disappointed_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,6 +111,17 @@ impl Session {
         let interest = Interest::Config(Box::new(listener.spelled.clone()));
         let task = push_changes(self.pushes.clone(), listener);
         self.follow(interest, boxed(task))
+    }
+
+    pub fn note_disappointment(&self) {
+        *lock(&self.disappointed_at) = Some(Instant::now());
+    }
+
+    /// True if the connection has probably closed because its client is moving to another agent.
+    pub fn may_be_moving(&self) -> bool {
+        let disappointed_at = *lock(&self.disappointed_at);
+        self.pushes.dismissed.is_cancelled()
+            || disappointed_at.is_some_and(|at| at.elapsed() < DISTRUST_TIME)
     }
 
     pub fn forget(&self, interest: &Interest) {

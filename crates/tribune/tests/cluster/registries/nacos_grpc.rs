@@ -295,3 +295,27 @@ fn a_call_on_a_connection_without_a_stream_makes_the_client_connect_again() {
         assert_eq!(response.next().await["errorCode"], 301);
     });
 }
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs more loopback addresses")]
+fn a_client_that_leaves_an_overloaded_agent_keeps_its_instance() {
+    let limits = r#"limits { request_limits { mode = "enforcing", write_rate = 5 } }"#;
+    let registry = Registry::with_config(limits);
+    run(async {
+        let mut subscriber = Client::connect(&registry).await;
+        let request = json!({ "serviceName": "orders", "subscribe": true });
+        subscriber.call("SubscribeServiceRequest", &request).await;
+        let mut ending = Client::connect(&registry).await;
+        ending.register("10.0.0.1").await;
+        let mut moving = Client::connect(&registry).await;
+        moving.register("10.0.0.2").await;
+        subscriber.await_list(&["10.0.0.1", "10.0.0.2"]).await;
+
+        let publication = json!({ "group": "G", "dataId": "app", "content": "a" });
+        while moving.call("ConfigPublishRequest", &publication).await["resultCode"] == 200 {}
+        drop(moving);
+        drop(ending);
+        subscriber.await_list(&["10.0.0.2"]).await;
+        assert_eq!(registry.passing("orders"), ["10.0.0.2"]);
+    });
+}
