@@ -4,7 +4,6 @@ import os
 import time
 from collections.abc import Callable
 
-
 # Generous, for busy machines. Set a shorter deadline while you work on a failing test.
 DEADLINE_SECONDS = float(os.environ.get("SUITE_DEADLINE_SECONDS", "90"))
 

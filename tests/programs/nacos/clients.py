@@ -29,7 +29,6 @@ JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m")
 SUITE = Path(__file__).resolve().parent
 
 
-
 class ClientError(Exception):
     """The library has raised an error, or has reported that a write failed."""
 

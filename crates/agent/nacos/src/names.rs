@@ -151,7 +151,7 @@ impl ConfigKey {
     }
 }
 
-/// Limits a text from a client that the agent keeps in memory, and that may be empty.
+/// Checks the length of a field that the agent keeps in memory. The field may be empty.
 pub(crate) fn check_not_too_long(what: &'static str, text: &str) -> Result<(), NameError> {
     if text.len() > NAME_BYTES_MAX {
         return Err(NameError::TooLong(what));

@@ -99,7 +99,8 @@ impl<S: Subject> Watches<S> {
             gate: self.gate.clone(),
             senders: self.senders.clone(),
         };
-        let (client, subject) = (client.clone(), subject.clone());
+        let client = client.clone();
+        let subject = subject.clone();
         // The task is detached, because it belongs to all of its clients.
         spawn(boxed(async move {
             tokio::select! {

@@ -163,14 +163,22 @@ fn refuse_replacements(imports: &[Import]) -> Result<(), Failure> {
     )))
 }
 
-async fn write(client: &Client, import: Import) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error("it has changed during the import")]
+    Changed,
+    #[error(transparent)]
+    Request(#[from] tribune_client::Error),
+}
+
+async fn write(client: &Client, import: Import) -> Result<(), WriteError> {
     let kv = client.kv();
-    match kv
+    if kv
         .cas(&import.key, import.value, import.replaced_index)
-        .await
+        .await?
     {
-        Ok(true) => Ok(()),
-        Ok(false) => Err("it has changed during the import".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Ok(())
+    } else {
+        Err(WriteError::Changed)
     }
 }

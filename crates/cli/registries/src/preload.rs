@@ -229,7 +229,7 @@ impl Round {
     }
 }
 
-/// Trusts the certificates in a file, or else those of the system.
+/// Returns TLS settings that trust the CAs in a file. Without a file, they trust the system's CAs.
 fn trusting(ca_file: Option<&str>) -> Result<Arc<Credentials>, Failure> {
     let Some(path) = ca_file else {
         return Ok(Arc::default());

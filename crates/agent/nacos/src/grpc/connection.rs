@@ -96,23 +96,26 @@ async fn accept_requests(
     let requests_max = 2 * CALLS_MAX as usize;
     loop {
         tokio::select! {
-            accepted = connection.accept() => {
-                let Some(Ok((request, respond))) = accepted else { return };
-                if requests.len() >= requests_max {
-                    let client = session.address;
-                    tracing::warn!(%client, "closing a Nacos connection that has too many calls");
-                    return;
+                    accepted = connection.accept() => {
+                        let Some(Ok((request, respond))) = accepted else { return };
+                        if requests.len() >= requests_max {
+                            let client = session.address;
+                            tracing::warn!(
+        %client,
+        "closing the connection of a Nacos client that keeps cancelling its calls"
+        );
+                            return;
+                        }
+                        let (nacos, session) = (nacos.clone(), session.clone());
+                        requests.spawn(boxed(async move {
+                            serve_request(&nacos, &session, request, respond).await;
+                        }));
+                    }
+                    Some(_) = requests.join_next() => {}
+                    () = &mut silence => return,
+                    () = session.pushes.broken.cancelled() => return,
+                    () = session.pushes.dismissed.cancelled() => return,
                 }
-                let (nacos, session) = (nacos.clone(), session.clone());
-                requests.spawn(boxed(async move {
-                    serve_request(&nacos, &session, request, respond).await;
-                }));
-            }
-            Some(_) = requests.join_next() => {}
-            () = &mut silence => return,
-            () = session.pushes.broken.cancelled() => return,
-            () = session.pushes.dismissed.cancelled() => return,
-        }
     }
 }
 

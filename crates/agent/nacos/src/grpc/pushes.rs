@@ -106,7 +106,8 @@ impl Pushes {
 
     /// Counts a push or a response against the limit for unsent bytes.
     pub fn counted(&self, frame: Bytes) -> Bytes {
-        let (total, bytes) = (self.unsent_bytes.clone(), frame.len());
+        let total = self.unsent_bytes.clone();
+        let bytes = frame.len();
         if total.fetch_add(bytes, Ordering::Relaxed) > UNSENT_BYTES_MAX {
             self.broken.cancel();
         }

@@ -48,7 +48,8 @@ struct ServerStatus {
 }
 
 pub async fn register(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
-    let (service, sent) = (service(call)?, instance(call)?);
+    let service = service(call)?;
+    let sent = instance(call)?;
     let lifetime = lifetime(call)?;
     let operation =
         operation("Nacos.Register", Effect::Write, Some(&service)).with("instance", sent.address());
@@ -58,7 +59,8 @@ pub async fn register(nacos: &Nacos, client: &Client, call: &Call) -> Result<Rep
 }
 
 pub async fn update(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
-    let (service, sent) = (service(call)?, instance(call)?);
+    let service = service(call)?;
+    let sent = instance(call)?;
     let operation = operation("Nacos.UpdateInstance", Effect::Write, Some(&service))
         .with("instance", sent.address());
     let work = naming::update(client, &service, &sent);
@@ -67,7 +69,8 @@ pub async fn update(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply
 }
 
 pub async fn deregister(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
-    let (service, sent) = (service(call)?, instance(call)?);
+    let service = service(call)?;
+    let sent = instance(call)?;
     let id = sent.id(&service);
     let lifetime = lifetime(call)?;
     let operation = operation("Nacos.Deregister", Effect::Write, Some(&service))
@@ -113,7 +116,8 @@ pub async fn beat(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, 
 }
 
 pub async fn one_instance(nacos: &Nacos, client: &Client, call: &Call) -> Result<Reply, HttpError> {
-    let (service, sent) = (service(call)?, instance(call)?);
+    let service = service(call)?;
+    let sent = instance(call)?;
     let operation = operation("Nacos.Instances", Effect::Read, Some(&service));
     let work = naming::list(client, &service);
     let list = nacos.gate.run(client, &operation, Box::pin(work)).await?;
