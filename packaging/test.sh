@@ -148,6 +148,8 @@ tar -xf "$dist"/*_amd64.oci.tar -C "$work/oci"
 jq -r '.manifests[0].annotations["io.containerd.image.name"]' "$work/oci/index.json" | grep -q '/library/tribune:'
 tar -xzf "$work/oci/$(sed 's/.*"Layers":\["\([^"]*\).*/\1/' "$work/oci/manifest.json")" -C "$root"
 ldd "$root/bin/tribune" | { grep -o '/[^ ]*' || true; } | xargs -r cp --parents -t "$root"
+# The loader needs this file to find a library outside of its usual folders.
+cp /etc/ld.so.cache "$root/etc/"
 echo '127.0.0.1 in-hosts' >"$root/etc/hosts"
 echo 'nameserver 127.0.0.1' >"$root/etc/resolv.conf"
 echo 'ports { dns = 53 }' >"$root/consul/config/dns.hcl"

@@ -34,6 +34,8 @@ def build_image(sandbox: Sandbox) -> Path:
     (image / "bin/docker-entrypoint.sh").symlink_to("tribune")
     for library in re.findall(r"/\S+", sandbox.run("ldd", tribune_binary(), check=False).stdout):
         sandbox.run("cp", "--dereference", "--parents", library, image)
+    # The loader needs this file to find a library outside of its usual folders.
+    shutil.copy("/etc/ld.so.cache", image / "etc")
     (image / "etc/hosts").write_text("127.0.0.1 localhost\n")
     resolver = f"nameserver {GATEWAY}\nsearch svc.cluster.local cluster.local\noptions ndots:5\n"
     (image / "etc/resolv.conf").write_text(resolver)
