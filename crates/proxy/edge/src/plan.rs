@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     /// The route's middlewares, such as authentication and rate limits, in order.
     pub steps: Vec<PlannedStep>,
     /// The backends among which the route splits its requests. Empty if the route does not forward.
-    pub splits: SmallVec<PlannedSplit, 1>,
+    pub splits: SmallVec<[PlannedSplit; 1]>,
     /// The cookie that keeps a client with the same instance, if the route has one.
     pub sticky: Option<Box<Sticky>>,
     /// Counts the requests that end before a backend is chosen. A route with one backend shares
@@ -130,7 +130,7 @@ impl PlannedSplit {
     }
 }
 
-fn splits_of(route: &Route, backends: &mut Backends) -> SmallVec<PlannedSplit, 1> {
+fn splits_of(route: &Route, backends: &mut Backends) -> SmallVec<[PlannedSplit; 1]> {
     match &route.action {
         Action::ForwardByHost(_) => {
             let no_rewrites = &[];

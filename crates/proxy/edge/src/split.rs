@@ -27,7 +27,7 @@ enum Counting {
 }
 
 impl Counting {
-    fn count_all(self, splits: &[PlannedSplit], now: Duration) -> SmallVec<usize, 8> {
+    fn count_all(self, splits: &[PlannedSplit], now: Duration) -> SmallVec<[usize; 8]> {
         splits.iter().map(|split| self.count(split, now)).collect()
     }
 

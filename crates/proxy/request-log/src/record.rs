@@ -49,7 +49,7 @@ pub struct Record {
     received_bytes: Cell<u64>,
     sent_bytes: Cell<u64>,
     /// The address of the last instance that was tried, as text.
-    instance: RefCell<SmallVec<u8, 48>>,
+    instance: RefCell<SmallVec<[u8; 48]>>,
     /// Why the proxy itself has responded, or why the response is incomplete. Otherwise empty.
     problem: RefCell<String>,
 }
@@ -130,7 +130,8 @@ impl Record {
     }
 
     pub fn note_instance(&self, address: &str) {
-        self.instance.replace(SmallVec::from(address.as_bytes()));
+        self.instance
+            .replace(SmallVec::from_slice(address.as_bytes()));
     }
 
     pub fn note_received(&self, bytes: usize) {

@@ -34,7 +34,7 @@ struct HostRoutes {
 
 /// The routes of one key, in the order of rank.
 #[derive(Clone, Default)]
-struct Bucket(SmallVec<Arc<Entry>, 1>);
+struct Bucket(SmallVec<[Arc<Entry>; 1]>);
 
 #[derive(Clone, Copy)]
 struct PrefixCount {
@@ -91,8 +91,8 @@ impl Index {
         host: &str,
         path: &str,
         accepts: impl Fn(&Entry) -> bool,
-    ) -> SmallVec<&Arc<Entry>, 8> {
-        let mut all = SmallVec::<&Arc<Entry>, 8>::new();
+    ) -> SmallVec<[&Arc<Entry>; 8]> {
+        let mut all = SmallVec::<[&Arc<Entry>; 8]>::new();
         self.each_bucket(host, path, |Bucket(entries)| {
             all.extend(entries.iter().filter(|entry| accepts(entry)));
         });

@@ -126,7 +126,7 @@ pub struct Instance {
     pub node: Arc<NodeRow>,
     pub service: Arc<ServiceRow>,
     /// The node's checks, followed by the instance's own. Usually there is one of each.
-    pub checks: SmallVec<Arc<CheckRow>, 2>,
+    pub checks: SmallVec<[Arc<CheckRow>; 2]>,
 }
 
 impl Instance {

@@ -49,7 +49,7 @@ pub(super) struct ChangeList {
     pub changes: Changes,
 }
 
-pub(super) type Changes = SmallVec<Change, 1>;
+pub(super) type Changes = SmallVec<[Change; 1]>;
 
 impl KeyHistory<'_> {
     pub fn to_list(&self) -> ChangeList {

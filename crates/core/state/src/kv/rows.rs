@@ -524,15 +524,15 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 
 /// Returns the bytes under which `key` is stored in the table: the id of the default namespace and
 /// partition, followed by `key`.
-fn full_key(key: &[u8]) -> SmallVec<u8, 128> {
+fn full_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     let mut bytes = SmallVec::with_capacity(TENANCY_BYTES + key.len());
-    bytes.extend_from_slice_copy(&Tenancy::default().0.to_be_bytes());
-    bytes.extend_from_slice_copy(key);
+    bytes.extend_from_slice(&Tenancy::default().0.to_be_bytes());
+    bytes.extend_from_slice(key);
     bytes
 }
 
 /// The old and the new row of each key that a log entry has changed. `None` means no such key.
-pub(crate) type KeyChanges = SmallVec<(Option<Arc<KvRow>>, Option<Arc<KvRow>>), 1>;
+pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
 
 #[cfg(test)]
 mod tests {

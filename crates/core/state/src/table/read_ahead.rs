@@ -19,7 +19,7 @@ pub(crate) fn read_ahead<'a, T: 'a, R>(
 ) -> impl Iterator<Item = &'a T> {
     let mut rows = rows.fuse();
     let next_batch = move || {
-        let batch: SmallVec<_, BATCH_ROWS> = rows.by_ref().take(BATCH_ROWS).collect();
+        let batch: SmallVec<[_; BATCH_ROWS]> = rows.by_ref().take(BATCH_ROWS).collect();
         for row in &batch {
             black_box(read(row));
         }

@@ -152,7 +152,7 @@ pub(crate) struct Iter<'a, T> {
     /// The remaining items of the current leaf.
     leaf: slice::Iter<'a, T>,
     /// For each level from the root down, the nodes that have not been visited yet.
-    unvisited: SmallVec<slice::Iter<'a, Node<T>>, 6>,
+    unvisited: SmallVec<[slice::Iter<'a, Node<T>>; 6]>,
 }
 
 impl<'a, T> Iterator for Iter<'a, T> {

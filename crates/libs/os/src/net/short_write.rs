@@ -29,9 +29,9 @@ pub fn poll_write_parts(
         return stream.poll_write_vectored(context, parts);
     }
 
-    let mut joined = SmallVec::<u8, JOINED_BYTES_MAX>::new();
+    let mut joined = SmallVec::<[u8; JOINED_BYTES_MAX]>::new();
     for part in parts {
-        joined.extend_from_slice_copy(part);
+        joined.extend_from_slice(part);
     }
     stream.poll_write(context, &joined)
 }

@@ -143,8 +143,8 @@ fn parse_hex(field: &str, digits: usize) -> Option<u128> {
 }
 
 /// Returns the `key=value` members of the `tracestate` header, or `None` if the list is invalid.
-fn state_members(headers: &HeaderMap) -> Option<SmallVec<&str, 4>> {
-    let mut members = SmallVec::<&str, 4>::new();
+fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
+    let mut members = SmallVec::<[&str; 4]>::new();
     for header in headers.get_all(TRACESTATE) {
         let listed = header.to_str().ok()?.split(',').map(str::trim_ascii);
         for member in listed.filter(|member| !member.is_empty()) {
