@@ -22,6 +22,16 @@ def prepared(name: str) -> Path:
     return Path(os.environ["SUITE_PREPARED"], name)
 
 
+def _has_threads(process_group: int) -> bool:
+    """True if any thread of a process group has not ended yet."""
+    for path in Path("/proc").glob("[0-9]*/task/*/stat"):
+        with suppress(OSError):
+            state, _parent, group, *_ = path.read_text().rpartition(")")[2].split()
+            if int(group) == process_group and state not in ("Z", "X"):
+                return True
+    return False
+
+
 class Process:
     """A background program. It can be started again after it has stopped."""
 
@@ -73,10 +83,15 @@ class Process:
 
     def stop(self, signal_number: int = signal.SIGTERM) -> int:
         """Signals the process and its children, and returns its exit status."""
-        if self.is_running():
-            with suppress(ProcessLookupError):
-                os.killpg(self.pid, signal_number)
-        return self._child.wait(DEADLINE_SECONDS)
+        if not self.is_running():
+            return self._child.returncode
+        with suppress(ProcessLookupError):
+            os.killpg(self.pid, signal_number)
+        status = self._child.wait(DEADLINE_SECONDS)
+        if signal_number == signal.SIGKILL:
+            # A killed child keeps its locks and ports until its last thread has ended.
+            eventually(lambda: not _has_threads(self.pid), f"the children of {self.name} to end")
+        return status
 
     def kill(self) -> None:
         self.stop(signal.SIGKILL)
