@@ -20,8 +20,6 @@ use rustls::sign::{Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
-/// The size of a number on the curve P-521.
-const P521_BYTES: usize = 66;
 
 /// The ECDSA algorithms with SHA-512. P-521 must come first, because TLS 1.3 uses only the first
 /// algorithm that is listed for a signature scheme.
@@ -104,10 +102,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         } else if self.curve_id == ECDSA_P384 {
             verify!(p384, hash)
         } else {
-            // The `p521` crate expects a wider hash. Leading zeros do not change its numeric value.
-            let mut padded_hash = vec![0_u8; P521_BYTES - hash.len()];
-            padded_hash.extend_from_slice(hash);
-            verify!(p521, &padded_hash)
+            verify!(p521, hash)
         };
         verified.map_err(|_| InvalidSignature)
     }
