@@ -25,7 +25,7 @@ use tribune_certificates::https;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, RegistryPort, RegistryProtocol, UnixSockets};
 use tribune_http_api::ApiHandle;
-use tribune_http_server::{Listener, ServerLimits, Tls};
+use tribune_http_server::{ConnectionThreads, Listener, ServerLimits, Tls};
 use tribune_os::files::Account;
 use tribune_pki::OwnCertificate;
 use tribune_reporting::{Activity, Outcomes, Part, Port, PortTest, Tracker, cause_of_io};
@@ -71,6 +71,7 @@ impl Listeners {
     pub async fn open(
         config: &RuntimeConfig,
         handle: &Arc<ApiHandle>,
+        threads: &ConnectionThreads,
         shutdown: &CancellationToken,
         tasks: &mut JoinSet<()>,
     ) -> Result<Listeners, Failure> {
@@ -108,9 +109,10 @@ impl Listeners {
                 ("HTTP", None)
             };
             let listener = listeners.bind(address, purpose, tls, config).await?;
-            let serving = handle
-                .clone()
-                .serve(listener, limits.clone(), shutdown.clone());
+            let serving =
+                handle
+                    .clone()
+                    .serve(listener, limits.clone(), threads.clone(), shutdown.clone());
             tasks.spawn(serving);
         }
         Ok(listeners)

@@ -14,7 +14,6 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -246,7 +245,6 @@ async fn serve(
         }
         // The Raft log has been replayed at this point, so the code below can open the API and DNS
         // ports. There may be no leader yet, in which case early reads wait briefly for one.
-        let dns_threads = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
             let watch = data_dir::watch(dir.monitor(), config.role.server, agent.shutdown.clone());
             agent.tasks.spawn(boxed(watch));
@@ -262,7 +260,7 @@ async fn serve(
             files,
         };
         let reloader = agent
-            .open(source, parts, &data.identity, &mut participant, dns_threads)
+            .open(source, parts, &data.identity, &mut participant, threads)
             .await?;
         Ok::<_, Failure>((participant, reloader))
     };
@@ -419,7 +417,7 @@ impl Agent {
         mut parts: AgentParts,
         identity: &Identity,
         participant: &mut Participant,
-        dns_threads: &Handle,
+        threads: &Threads,
     ) -> Result<Reloader, Failure> {
         let ConfigSource {
             args,
@@ -497,7 +495,8 @@ impl Agent {
             .spawn(boxed(async move { report_own(&api).await }));
 
         // Open the HTTP ports, and start the tasks that depend on the agent's role and settings.
-        let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
+        let mut listeners =
+            Listeners::open(&config, &handle, &threads.http, shutdown, tasks).await?;
         registries::open(&mut listeners, &handle, shutdown, tasks).await?;
         let expiry_warnings = expiry::warn(agent_tls.clone(), announce_expiry(pool.clone()));
         spawn_until(shutdown, tasks, expiry_warnings);
@@ -518,6 +517,7 @@ impl Agent {
 
         // Open the DNS ports.
         let clusters = (cluster, federation);
+        let dns_threads = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         let executor = (dns_threads, tasks);
         let dns = tribune_dns::open(
             config.clone(),

@@ -1,14 +1,17 @@
-//! Separate runtimes for long work and for DNS. Requests and health checks do not wait for long
-//! work, and DNS does not wait for anything else that the agent does.
+//! Separate runtimes for the HTTP API, for long work and for DNS. Requests and health checks do not
+//! wait for long work, and DNS does not wait for anything else that the agent does.
 
 use std::io;
 
 use tokio::runtime::{Builder, Runtime};
+use tribune_http_server::ConnectionThreads;
 use tribune_os::process::{Priority, lower_thread_priority};
 
 /// Runtimes that live as long as the agent.
 #[derive(Debug)]
 pub struct Threads {
+    /// The threads that serve the connections of the HTTP API.
+    pub http: ConnectionThreads,
     /// The runtime that serves only DNS, or `None` if DNS is disabled.
     pub dns: Option<Runtime>,
     /// The runtime for filters, long lists and compression, where a task may occupy a thread for a
@@ -42,7 +45,11 @@ impl Threads {
             .on_thread_start(|| lower_thread_priority(Priority::Low))
             .enable_all()
             .build()?;
-        Ok(Threads { dns, long_work })
+        Ok(Threads {
+            http: ConnectionThreads::start(cores)?,
+            dns,
+            long_work,
+        })
     }
 
     /// Shuts the runtimes down without waiting for threads that are blocked.

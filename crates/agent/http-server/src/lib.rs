@@ -22,7 +22,9 @@ pub mod params;
 pub mod reply;
 pub mod server;
 pub mod stream;
+pub mod threads;
 
 pub use self::listen::{HandshakeError, Listener, Tls};
 pub use self::reply::Reply;
 pub use self::server::{HangUp, LostConnection, Server, ServerLimits, Service};
+pub use self::threads::ConnectionThreads;

@@ -172,6 +172,22 @@ fn unix_socket(stream: UnixStream) -> Socket {
     Either::Right(Either::Right(stream))
 }
 
+/// Makes the current runtime watch a newly accepted socket, in place of the runtime that has
+/// accepted it. Otherwise each request would have to wake a thread of both.
+///
+/// # Errors
+/// If the system cannot watch more sockets.
+pub(crate) fn move_to_current_runtime(socket: Socket) -> io::Result<Socket> {
+    match socket {
+        Either::Left(stream) => TcpStream::from_std(stream.into_std()?).map(Either::Left),
+        Either::Right(Either::Right(stream)) => {
+            UnixStream::from_std(stream.into_std()?).map(unix_socket)
+        }
+        // A TLS handshake happens only after the move.
+        Either::Right(Either::Left(_)) => Ok(socket),
+    }
+}
+
 impl Stream for Socket {
     async fn bytes_came(&self) -> bool {
         match self {

@@ -569,8 +569,11 @@ impl ClusterStatus for Server {
 
     fn contact(&self) -> Contact {
         let role = self.shared.role();
-        let silence = self.shared.now().saturating_sub(role.heard_at);
-        let last_contact_ms = if role.is_leader { 0 } else { whole_ms(silence) };
+        let last_contact_ms = if role.is_leader {
+            0
+        } else {
+            whole_ms(self.shared.now().saturating_sub(role.heard_at))
+        };
         Contact {
             known_leader: role.leader != NO_LEADER,
             last_contact_ms,

@@ -12,7 +12,9 @@ use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_config::RuntimeConfig;
 use tribune_http_server::memory::Transfer;
 use tribune_http_server::reply::ReplyBody;
-use tribune_http_server::{HangUp, Listener, LostConnection, Reply, Server, ServerLimits, Service};
+use tribune_http_server::{
+    ConnectionThreads, HangUp, Listener, LostConnection, Reply, Server, ServerLimits, Service,
+};
 
 use crate::{Api, Call, relay};
 
@@ -53,9 +55,10 @@ impl ApiHandle {
         self: Arc<Self>,
         listener: Listener,
         limits: ServerLimits,
+        threads: ConnectionThreads,
         shutdown: CancellationToken,
     ) -> Task {
-        boxed(Server::new(self, limits, shutdown).run(listener))
+        boxed(Server::new(self, limits, shutdown).run_on(listener, Some(threads)))
     }
 
     /// Answers a request that another part of this process makes directly, without an HTTP

@@ -9,7 +9,6 @@
 
 mod exchange;
 mod head_timer;
-pub mod repoll;
 mod shared_stream;
 
 use std::future::{Future, poll_fn};
@@ -25,6 +24,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -36,10 +36,11 @@ use tribune_os::net::woken::PollWhenWoken;
 use self::head_timer::HeadTimer;
 use self::shared_stream::SharedStream;
 use super::clients::{Clients, ConnectionLimit};
-use super::listen::{HandshakeError, Listener, Socket, Tls};
+use super::listen::{HandshakeError, Listener, Socket, Tls, move_to_current_runtime};
 use super::memory::{MemoryBudget, Transfer};
 use super::reply::ReplyBody;
 use super::stream::{ClientStream, HEADS_BYTES_MAX, Heads};
+use super::threads::ConnectionThreads;
 
 /// How long running requests may continue after the shutdown begins.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -151,8 +152,13 @@ impl<S: Service> Server<S> {
         })
     }
 
-    /// Serves `listener` until the shutdown token is cancelled.
+    /// Serves `listener` on the current runtime, until the shutdown token is cancelled.
     pub async fn run(self: Arc<Self>, listener: Listener) {
+        self.run_on(listener, None).await;
+    }
+
+    /// Like `run`, but serves the connections on `threads` if these are given.
+    pub async fn run_on(self: Arc<Self>, listener: Listener, threads: Option<ConnectionThreads>) {
         let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
@@ -161,7 +167,11 @@ impl<S: Service> Server<S> {
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((socket, tls, client)) => {
-                        tasks.spawn(self.clone().connection(socket, tls, client));
+                        let runtime = match &threads {
+                            Some(threads) => threads.assign(),
+                            None => Handle::current(),
+                        };
+                        tasks.spawn_on(self.clone().connection(socket, tls, client), &runtime);
                     }
                     Err(error) if is_client_gone(&error) => {}
                     Err(error) => {
@@ -185,6 +195,13 @@ impl<S: Service> Server<S> {
     /// The futures for `refuse` and for the TLS handshake are boxed. Otherwise they would enlarge
     /// this function's future, which stays in memory for as long as the connection is open.
     pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
+        let socket = match move_to_current_runtime(socket) {
+            Ok(socket) => socket,
+            Err(error) => {
+                let lost = LostConnection::NotAccepted(error);
+                return self.service.note_lost_connection(&lost);
+            }
+        };
         let per_client_max = self.service.connections_per_client_max();
         let _slot = match self
             .clients
@@ -299,8 +316,7 @@ impl<S: Service> Server<S> {
             });
             tokio::select! {
                 biased;
-                // `repoll` polls again at once if hyper wakes itself, which saves a thread wake-up.
-                ended = repoll::run(&mut connection) => {
+                ended = &mut connection => {
                     if let Err(error) = ended {
                         debug!(%client, %error, "HTTP connection ended");
                     }

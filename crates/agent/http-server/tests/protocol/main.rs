@@ -14,4 +14,3 @@ mod mux;
 mod params;
 mod pipe;
 mod reply;
-mod repoll;

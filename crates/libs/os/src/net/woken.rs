@@ -4,6 +4,7 @@
 //! on a connection would poll the connection's timers again, although they rarely expire.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -11,36 +12,45 @@ use std::task::{Context, Poll, Wake, Waker};
 pub struct PollWhenWoken<F> {
     future: Pin<Box<F>>,
     relay: Arc<Relay>,
+    /// A copy of the waker in `relay`, so that a poll by the same task needs no lock.
+    task: Waker,
 }
 
 /// The waker of the wrapped future. It records each wakeup, and passes it on to the task.
-struct Relay(Mutex<RelayState>);
-
-struct RelayState {
-    needs_poll: bool,
-    task: Waker,
+struct Relay {
+    needs_poll: AtomicBool,
+    task: Mutex<Waker>,
 }
 
 impl<F: Future> PollWhenWoken<F> {
     pub fn new(future: F) -> PollWhenWoken<F> {
-        let state = RelayState {
-            needs_poll: true,
-            task: Waker::noop().clone(),
+        let relay = Relay {
+            needs_poll: AtomicBool::new(true),
+            task: Mutex::new(Waker::noop().clone()),
         };
         PollWhenWoken {
             future: Box::pin(future),
-            relay: Arc::new(Relay(Mutex::new(state))),
+            relay: Arc::new(relay),
+            task: Waker::noop().clone(),
         }
     }
 
     #[cold]
+    fn set_task(&mut self, task: &Waker) {
+        self.task = task.clone();
+        *self.relay.task() = task.clone();
+    }
+
+    #[cold]
     fn poll_future(&mut self) -> Poll<F::Output> {
+        // Unlike a store, a swap makes this poll see the effects of every wakeup that it clears.
+        self.relay.needs_poll.swap(false, Ordering::AcqRel);
         let waker = Waker::from(self.relay.clone());
         let polled = self.future.as_mut().poll(&mut Context::from_waker(&waker));
         if polled.is_ready() {
             // Poll the future again next time, because one that has completed, such as an expired
             // timer, stays ready but does not call its waker again.
-            self.relay.lock().needs_poll = true;
+            self.relay.needs_poll.store(true, Ordering::Release);
         }
         polled
     }
@@ -51,31 +61,26 @@ impl<F: Future> Future for PollWhenWoken<F> {
 
     #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let mut state = self.relay.lock();
-        state.task.clone_from(context.waker());
-        if !state.needs_poll {
+        if !self.task.will_wake(context.waker()) {
+            self.set_task(context.waker());
+        }
+        if !self.relay.needs_poll.load(Ordering::Acquire) {
             return Poll::Pending;
         }
-        state.needs_poll = false;
-        // The future may call its waker during the poll, which takes this lock.
-        drop(state);
         self.poll_future()
     }
 }
 
 impl Relay {
-    #[inline]
-    fn lock(&self) -> MutexGuard<'_, RelayState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn task(&self) -> MutexGuard<'_, Waker> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Wake for Relay {
     fn wake(self: Arc<Self>) {
-        let mut state = self.lock();
-        state.needs_poll = true;
-        let task = state.task.clone();
-        drop(state);
+        self.needs_poll.store(true, Ordering::Release);
+        let task = self.task().clone();
         task.wake();
     }
 }

@@ -1,0 +1,72 @@
+//! The threads that serve connections. Each has a runtime of its own, and keeps a connection until
+//! it closes.
+//!
+//! A runtime with work stealing would move a connection to another core for about every second
+//! request, and the connection's state and buffers would have to follow (ADR 33). Without it, a
+//! slow handler delays the other connections of its thread, so long work must run elsewhere.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Limits the threads on a large machine, because each takes memory. This many can answer about a
+/// million requests per second.
+const THREADS_MAX: usize = 16;
+
+/// A set of threads for connections. They end when the last clone is dropped, and their tasks are
+/// then cancelled.
+#[derive(Clone, Debug)]
+pub struct ConnectionThreads(Arc<Threads>);
+
+#[derive(Debug)]
+struct Threads {
+    runtimes: Vec<Handle>,
+    /// How many connections have been assigned to a thread.
+    assigned_count: AtomicUsize,
+    _stop: DropGuard,
+}
+
+impl ConnectionThreads {
+    /// Starts one thread for each of the machine's `cores`, up to a limit.
+    ///
+    /// # Errors
+    /// If the system runs out of threads or file descriptors.
+    pub fn start(cores: usize) -> io::Result<ConnectionThreads> {
+        let stop = CancellationToken::new();
+        let mut threads = Threads {
+            runtimes: Vec::new(),
+            assigned_count: AtomicUsize::new(0),
+            _stop: stop.clone().drop_guard(),
+        };
+        for number in 0..cores.clamp(1, THREADS_MAX) {
+            threads.runtimes.push(start_thread(number, stop.clone())?);
+        }
+        Ok(ConnectionThreads(Arc::new(threads)))
+    }
+
+    /// Returns the runtime that should serve a new connection. The threads take turns.
+    #[expect(clippy::indexing_slicing, reason = "there is at least one runtime")]
+    pub(crate) fn assign(&self) -> Handle {
+        let runtimes = &self.0.runtimes;
+        let turn = self.0.assigned_count.fetch_add(1, Ordering::Relaxed);
+        runtimes[turn % runtimes.len()].clone()
+    }
+}
+
+/// Starts a thread that runs the tasks of a new runtime until `stop` is cancelled.
+fn start_thread(number: usize, stop: CancellationToken) -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    let run = move || {
+        runtime.block_on(stop.cancelled());
+        // Do not wait for blocking tasks, such as a name lookup that gets no answer.
+        runtime.shutdown_background();
+    };
+    std::thread::Builder::new()
+        .name(format!("http{number}"))
+        .spawn(run)?;
+    Ok(handle)
+}
