@@ -280,6 +280,22 @@ impl RequestLines {
 }
 
 impl Reader {
+    /// Percent-encodes the unusual characters in the first line of a request's head. Returns the
+    /// whole new head, or `None` if nothing had to change.
+    #[inline]
+    pub fn encode_head(self, head: &[u8]) -> Option<Vec<u8>> {
+        let (request_line, fields) = head.split_at(first_line_length(head));
+        if !self.encodes_any(request_line) {
+            return None;
+        }
+        let mut encoded = Vec::new();
+        for byte in request_line {
+            push_encoded(*byte, self, &mut encoded);
+        }
+        encoded.extend(fields);
+        Some(encoded)
+    }
+
     /// Returns true if `byte` must be percent-encoded in a request target, because it is invalid in
     /// a URI but other servers accept it. For the HTTP API this includes `#`, which Consul's Go
     /// server treats as an ordinary character rather than as the start of a fragment.

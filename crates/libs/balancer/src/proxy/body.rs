@@ -309,8 +309,7 @@ pub(super) fn pass_on(
         answer.headers_mut().remove(CONTENT_LENGTH);
     }
     let (mut parts, body) = answer.into_parts();
-    // An instance that uses HTTP/1.0 must not downgrade the client's connection. hyper knows which
-    // clients need HTTP/1.0.
+    // An instance that uses HTTP/1.0 must not downgrade the client's connection.
     parts.version = Version::HTTP_11;
     let body = ResponseBody::of_instance(body, &parts.headers, lease);
     Ok(Response::from_parts(parts, body))

@@ -20,7 +20,6 @@ use hyper::body::Body as _;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Version};
-use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
@@ -348,7 +347,7 @@ impl Worker {
         };
         body.stop_buffering();
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let response = self.switch_protocols(response, route, client.clone(), lease)?;
+            let response = self.switch_protocols(response, route, context, lease)?;
             return Ok(ResponseSource::Instance(response));
         }
         // The deadline also covers the response's body. A tunnel, above, runs without one.
@@ -369,16 +368,17 @@ impl Worker {
         response: Response<InstanceBody>,
         Route {
             service,
-            upgrade,
+            is_upgrade,
             exchange,
             is_mesh,
             ..
         }: Route,
-        client: Rc<Client>,
+        context: RequestContext<'_>,
         lease: Lease,
     ) -> Result<Response<ResponseBody>, Refusal> {
         let (head, body) = response.into_parts();
-        let (Some(client_upgrade), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
+        let link = context.interim.link();
+        let (true, Some(link), InstanceBody::Http1(mut instance)) = (is_upgrade, link, body) else {
             let text = format!(
                 "an instance of {} switched protocols without being asked",
                 service.name
@@ -394,11 +394,12 @@ impl Worker {
         if !is_mesh {
             open_tunnel.mark_as_long_lived();
         }
+        let client = context.client.clone();
+        let client_socket = link.request_socket();
         let tunnel = async move {
             let revoked = client.revoked();
             let probe = client.probe.clone();
-            if let Ok(upgraded) = client_upgrade.await {
-                let stream = TokioIo::new(upgraded);
+            if let Ok(stream) = client_socket.await {
                 let exchange = exchange.as_deref();
                 tokio::select! {
                     () = instance.tunnel((MeteredClient { stream, exchange }, probe)) => {}

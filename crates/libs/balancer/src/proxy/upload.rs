@@ -17,10 +17,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::Request;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::HeaderMap;
 use tokio::time::{sleep, timeout};
 
+use super::connection::Http1Body;
 use super::head::headers::clean_trailers;
 use super::http2::Inflow;
 use super::instance::errors::BoxError;
@@ -64,7 +65,7 @@ enum Allowance {
 
 /// Where a body comes from.
 pub enum Source {
-    Http1(Incoming),
+    Http1(Http1Body),
     Http2(Inflow),
 }
 
@@ -419,14 +420,14 @@ impl Source {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         match self {
-            Source::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Source::Http1(body) => body.poll_frame(context).map_err(Into::into),
             Source::Http2(inflow) => inflow.poll_frame(context),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Source::Http1(body) => body.is_end_stream(),
+            Source::Http1(body) => body.is_complete(),
             Source::Http2(inflow) => inflow.is_end_stream(),
         }
     }
@@ -437,7 +438,7 @@ impl Source {
 
     fn bytes_left(&self) -> Option<u64> {
         match self {
-            Source::Http1(body) => body.size_hint().exact(),
+            Source::Http1(body) => body.bytes_left(),
             Source::Http2(inflow) => inflow.bytes_left(),
         }
     }

@@ -5,7 +5,7 @@
 //! Source: RFC 9110, sections 10.1.1 and 15.2.
 
 use std::cell::{Cell, RefCell};
-use std::sync::Arc;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -38,7 +38,7 @@ pub struct Interim<'a> {
 /// The channel on which interim responses reach a client.
 #[derive(Clone, Copy)]
 pub enum InterimChannel<'a> {
-    Http1(&'a Arc<Http1Link>),
+    Http1(&'a Rc<Http1Link>),
     Http2(&'a RefCell<SendResponse<Bytes>>),
 }
 
@@ -86,7 +86,7 @@ impl<'a> Interim<'a> {
     }
 
     /// Returns the shared state of the client's HTTP/1 connection, or `None` for HTTP/2.
-    pub fn link(&self) -> Option<&'a Arc<Http1Link>> {
+    pub fn link(&self) -> Option<&'a Rc<Http1Link>> {
         if let InterimChannel::Http1(link) = self.channel {
             Some(link)
         } else {

@@ -4,8 +4,7 @@
 //! closed earlier while other clients wait because the proxy has reached `max_connections`.
 
 mod client;
-mod client_io;
-mod http1;
+pub(super) mod http1;
 mod http2;
 mod interim;
 mod link;
@@ -20,6 +19,7 @@ use tokio::time::sleep;
 use tribune_os::net::woken::PollWhenWoken;
 
 pub use self::client::{Client, Clients};
+pub use self::http1::{Http1Body, Upgraded};
 pub use self::interim::{Interim, InterimChannel};
 pub use self::link::Http1Link;
 use super::http::Worker;

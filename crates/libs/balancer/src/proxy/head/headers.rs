@@ -252,11 +252,10 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
     } else {
         None
     };
-    let is_trailers = |coding: &[u8]| coding.eq_ignore_ascii_case(b"trailers");
     let accepts_trailers = headers
         .get_all(TE)
         .iter()
-        .any(|te| list_items(te.as_bytes()).any(is_trailers));
+        .any(|te| has_item(te.as_bytes(), "trailers"));
     let connection_lists_upgrade = remove_connection_headers(headers);
     if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -291,6 +290,11 @@ fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
 /// The comma-separated items of a header.
 pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}
+
+/// Returns true if the comma-separated items of a header include `wanted`, in any case.
+pub fn has_item(value: &[u8], wanted: &str) -> bool {
+    list_items(value).any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
 /// Joins several `Cookie` headers into one, because HTTP/2 may send each cookie separately.

@@ -5,11 +5,8 @@ use std::sync::Arc;
 
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::upgrade::OnUpgrade;
-use hyper::{Request, StatusCode, Uri, Version};
+use hyper::{StatusCode, Uri, Version};
 
-use super::forwarded::ClientInfo;
-use super::headers::prepare_request;
 use super::lookup::host_header;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::router::{Backend, Exchange, Fallback, RetryPolicy};
@@ -20,8 +17,8 @@ pub struct Route {
     pub service: Arc<Service>,
     /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
-    /// Set if the client asks to switch to another protocol, such as WebSocket.
-    pub upgrade: Option<OnUpgrade>,
+    /// True if the client asks to switch to another protocol, such as WebSocket.
+    pub is_upgrade: bool,
     /// An optional observer that is told about the progress and the outcome of this request. It is
     /// supplied by the `Handler` that routed the request.
     pub exchange: Option<Rc<dyn Exchange>>,
@@ -56,7 +53,7 @@ impl Route {
         Route {
             service,
             key: 0,
-            upgrade: None,
+            is_upgrade: false,
             exchange: None,
             retries: None,
             fallback: None,
@@ -99,22 +96,6 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
         }
     }
     Ok(())
-}
-
-/// Validates and cleans the head of a request. If the client asks to switch protocols, returns the
-/// future that yields its connection after the switch.
-pub fn prepare_head(
-    parts: &mut Parts,
-    client: Option<&ClientInfo<'_>>,
-) -> Result<Option<OnUpgrade>, Refusal> {
-    let is_upgrade = prepare_request(parts, client)?;
-    if !is_upgrade {
-        return Ok(None);
-    }
-    // hyper stores the upgrade in the extensions, and only hands it out for a whole `Request`.
-    let mut request = Request::new(());
-    *request.extensions_mut() = std::mem::take(&mut parts.extensions);
-    Ok(Some(hyper::upgrade::on(request)))
 }
 
 /// Converts a request to HTTP/2, which carries the scheme and the host in the URI.

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::CONTENT_LENGTH;
+use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -17,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf, join, sink};
 
 use super::reader::Reader;
 use crate::limits::Limits;
+use crate::proxy::connection::http1::input::SharedInput;
 use crate::request_lines::{self, RequestLines};
 
 /// The part of a body that could be read, and whether that is the whole body.
@@ -28,6 +30,13 @@ struct Content {
 
 /// A parsed response: its status, headers and body.
 type Message = (StatusCode, HeaderMap, Content);
+
+/// A parsed request whose body is complete.
+#[derive(Debug)]
+struct WholeRequest {
+    head: Parts,
+    body: Vec<u8>,
+}
 
 /// Checks that our parser and hyper read the same response from these bytes, apart from the known
 /// cases in which only one of them accepts it.
@@ -77,14 +86,51 @@ pub fn compare_response(bytes: &[u8]) {
     }
 }
 
+/// Checks that our parser and hyper read the same requests from these bytes, and that
+/// `RequestLines` finds the same bodies in them.
+///
+/// # Panics
+/// Panics at any difference that is not intended.
+pub fn compare_requests(bytes: &[u8]) {
+    check_request_lines(bytes);
+
+    let ours = block_on(read_requests_ourselves(bytes));
+    let hypers = block_on(read_requests_with_hyper(bytes));
+    // hyper rejects some of the characters that our parser percent-encodes in a request line.
+    let has_encoded_character = bytes
+        .iter()
+        .any(|byte| !byte.is_ascii() || b"\"<>`".contains(byte));
+    for (our, their) in ours.iter().zip(&hypers) {
+        assert_eq!(our.body, their.body);
+        assert_eq!(our.head.headers, their.head.headers);
+        assert_eq!(our.head.version, their.head.version);
+        if !has_encoded_character {
+            assert_eq!(our.head.method, their.head.method);
+            assert_eq!(our.head.uri, their.head.uri);
+        }
+    }
+    assert!(
+        ours.len() <= hypers.len() || has_encoded_character,
+        "only we read the last of {ours:?}"
+    );
+    // Only our parser validates a `Content-Length` that comes after `Transfer-Encoding`.
+    let has_two_lengths = contains_ignore_case(bytes, b"content-length")
+        && contains_ignore_case(bytes, b"transfer-encoding");
+    assert!(
+        hypers.len() <= ours.len() || has_two_lengths,
+        "only hyper reads the last of {hypers:?}"
+    );
+}
+
 /// Checks that `RequestLines`, which percent-encodes invalid characters in URLs, leaves request
 /// bodies intact. hyper parses `bytes` once as they are and once after that encoding, and the
 /// bodies from both runs are compared.
-///
-/// # Panics
-/// Panics if a body changes or is lost.
-pub fn compare_requests(bytes: &[u8]) {
-    let plain_bodies = block_on(bodies_of_requests(bytes));
+fn check_request_lines(bytes: &[u8]) {
+    let bodies_in = |bytes: &[u8]| -> Vec<Vec<u8>> {
+        let requests = block_on(read_requests_with_hyper(bytes));
+        requests.into_iter().map(|request| request.body).collect()
+    };
+    let plain_bodies = bodies_in(bytes);
     for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
         let mut lines = RequestLines::new(reader);
         let mut encoded_bytes = Vec::new();
@@ -94,7 +140,7 @@ pub fn compare_requests(bytes: &[u8]) {
         for part in bytes.chunks(piece_bytes) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
-        let encoded_bodies = block_on(bodies_of_requests(&encoded_bytes));
+        let encoded_bodies = bodies_in(&encoded_bytes);
         // The encoded input may yield more bodies, because hyper stops at the first invalid URL,
         // and the encoding may have made that URL valid.
         assert!(
@@ -173,27 +219,56 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
     message
 }
 
-/// Parses `bytes` as requests with hyper, and returns the bodies that are complete.
-async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
-    let bodies = RefCell::new(Vec::new());
-    let service = service_fn(|request: Request<Incoming>| async {
-        let Content { data, is_complete } = content_of(request.into_body()).await;
-        if is_complete {
-            bodies.borrow_mut().push(data);
+/// Parses `bytes` as the proxy does, up to the first request that is invalid or ends the connection.
+async fn read_requests_ourselves(mut bytes: &[u8]) -> Vec<WholeRequest> {
+    let input = SharedInput::new(&[], &Limits::default());
+    while let Ok(true) = poll_fn(|context| input.poll_read(&mut bytes, context)).await {}
+
+    let mut requests = Vec::new();
+    while let Ok(Some(head)) = input.take_head(&mut HeaderMap::new()) {
+        let mut data = Vec::new();
+        if let Some(mut body) = input.begin_body(head.framing) {
+            let received = content(|context| body.poll_frame(context)).await;
+            if !received.is_complete {
+                break;
+            }
+            data = received.data;
         }
-        Ok::<_, Infallible>(Response::new(String::new()))
+        requests.push(WholeRequest {
+            head: head.parts,
+            body: data,
+        });
+        if !head.recipient.keeps_alive {
+            break;
+        }
+    }
+    requests
+}
+
+/// Parses `bytes` with hyper, and returns the requests that are complete.
+async fn read_requests_with_hyper(bytes: &[u8]) -> Vec<WholeRequest> {
+    let requests = RefCell::new(Vec::new());
+    let service = service_fn(|request: Request<Incoming>| async {
+        let (head, body) = request.into_parts();
+        let Content { data, is_complete } = content_of(body).await;
+        if is_complete {
+            requests
+                .borrow_mut()
+                .push(WholeRequest { head, body: data });
+        }
+        // After a successful `CONNECT`, hyper would read no more requests.
+        let mut response = Response::new(String::new());
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+        Ok::<_, Infallible>(response)
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder
-        .half_close(true)
-        .header_read_timeout(None)
-        .max_headers(2 * bytes.len());
-    // hyper returns an error at the first invalid request. Ignore the error, and return the bodies
-    // of the requests before that one.
+    builder.half_close(true).header_read_timeout(None);
+    // hyper returns an error at the first invalid request. Ignore the error, and return the
+    // requests before that one.
     let _ = builder
         .serve_connection(TokioIo::new(join(bytes, sink())), service)
         .await;
-    bodies.take()
+    requests.take()
 }
 
 async fn content_of(mut body: Incoming) -> Content {

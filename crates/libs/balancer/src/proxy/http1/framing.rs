@@ -1,19 +1,22 @@
-//! Decodes the framing of an HTTP/1.1 response body: a fixed length, chunks, or the end of the
-//! connection.
+//! Decodes the framing of an HTTP/1.1 body: a fixed length, chunks, or the end of the connection.
 //!
 //! Each chunk is a line with its size, that much data, and a CRLF. A chunk of size 0 ends the data,
 //! and is followed by the trailers.
 //!
 //! Source: RFC 9112, sections 6.3 and 7.1.
 
-use bytes::{Buf as _, Bytes};
+use std::ops::Deref;
+
+use bytes::{Buf, Bytes};
 use httparse::Status;
 use hyper::HeaderMap;
 use hyper::body::Frame;
 
 use super::Http1Error;
-use super::head::{FIELDS_MAX, header_map};
+use super::head::header_map;
 
+/// The maximum number of fields in trailers. The limit for headers comes from the configuration.
+const TRAILER_FIELDS_MAX: usize = 100;
 const INVALID_CHUNK: Http1Error = Http1Error::Invalid("an invalid chunk");
 
 /// What the decoder expects next in a body. The numbers count the bytes that remain.
@@ -31,17 +34,42 @@ pub enum Framing {
     Trailers,
 }
 
+/// Says how the lines of trailers may end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LineEnds {
+    /// Only with CRLF. This is for requests, because a proxy in front of this one might read a bare
+    /// line feed differently, and expect the next request elsewhere.
+    Strict,
+    /// With CRLF or a bare line feed.
+    Lenient,
+}
+
 impl Framing {
+    /// Returns how many bytes of the body are still to come, if that is known.
+    pub fn bytes_left(self) -> Option<u64> {
+        if let Framing::Length(left) = self {
+            Some(left)
+        } else {
+            None
+        }
+    }
+
     /// Takes the next frame from `unread`. Returns `None` at the end of the body, or if more bytes
     /// are needed.
     ///
     /// # Errors
     /// Fails if a chunk or a trailer is invalid. Later calls then fail in the same way.
-    pub fn take(&mut self, unread: &mut Bytes) -> Result<Option<Frame<Bytes>>, Http1Error> {
+    pub fn take(
+        &mut self,
+        unread: &mut (impl Buf + Deref<Target = [u8]>),
+        line_ends: LineEnds,
+    ) -> Result<Option<Frame<Bytes>>, Http1Error> {
         while !unread.is_empty() {
             match self {
                 Framing::Length(0) => break,
-                Framing::UntilClose => return Ok(Some(Frame::data(std::mem::take(unread)))),
+                Framing::UntilClose => {
+                    return Ok(Some(Frame::data(unread.copy_to_bytes(unread.len()))));
+                }
                 Framing::Chunk(0) => match unread.first_chunk() {
                     None => break,
                     Some(b"\r\n") => {
@@ -55,7 +83,7 @@ impl Framing {
                         .unwrap_or(usize::MAX)
                         .min(unread.len());
                     *remaining -= length as u64;
-                    return Ok(Some(Frame::data(unread.split_to(length))));
+                    return Ok(Some(Frame::data(unread.copy_to_bytes(length))));
                 }
                 Framing::ChunkSize => match take_chunk_size(unread)? {
                     None => break,
@@ -63,7 +91,7 @@ impl Framing {
                     Some(size) => *self = Framing::Chunk(size),
                 },
                 Framing::Trailers => {
-                    let Some(trailers) = take_trailers(unread)? else {
+                    let Some(trailers) = take_trailers(unread, line_ends)? else {
                         break;
                     };
                     *self = Framing::Length(0);
@@ -82,7 +110,9 @@ impl Framing {
 ///
 /// Unlike httparse's own parser, this function rejects a line without a digit, rejects a line feed
 /// inside a chunk extension, and accepts any number of leading zeros.
-fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
+fn take_chunk_size(
+    unread: &mut (impl Buf + Deref<Target = [u8]>),
+) -> Result<Option<u64>, Http1Error> {
     let line = unread
         .split_inclusive(|byte| *byte == b'\n')
         .next()
@@ -101,12 +131,20 @@ fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
     }
 }
 
-fn take_trailers(unread: &mut Bytes) -> Result<Option<HeaderMap>, Http1Error> {
-    let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
+fn take_trailers(
+    unread: &mut (impl Buf + Deref<Target = [u8]>),
+    line_ends: LineEnds,
+) -> Result<Option<HeaderMap>, Http1Error> {
+    let mut fields = [httparse::EMPTY_HEADER; TRAILER_FIELDS_MAX];
     let Status::Complete((length, fields)) = httparse::parse_headers(unread, &mut fields)? else {
         return Ok(None);
     };
-    let trailers = header_map(HeaderMap::new(), fields, unread);
+    let (parsed_bytes, _) = unread.split_at(length);
+    let mut lines = parsed_bytes.split_inclusive(|byte| *byte == b'\n');
+    if line_ends == LineEnds::Strict && !lines.all(|line| line.ends_with(b"\r\n")) {
+        return Err(INVALID_CHUNK);
+    }
+    let trailers = header_map(HeaderMap::new(), fields, Bytes::copy_from_slice);
     unread.advance(length);
     Ok(Some(trailers))
 }

@@ -3,24 +3,16 @@
 //!
 //! Source: RFC 9112, sections 6.3 and 9.3.
 
-use std::mem::MaybeUninit;
-
 use bytes::{Buf as _, Bytes};
 use httparse::{Header, ParserConfig, Status};
 use hyper::ext::ReasonPhrase;
 use hyper::header::{HeaderMap, HeaderValue, InvalidHeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
+use super::fields::{FieldSpace, parse_length};
 use super::framing::Framing;
 use super::{Http1Error, names};
 use crate::proxy::head::headers::list_items;
-
-/// The maximum number of fields in the trailers of a response. Headers have a separate limit, which
-/// comes from the configuration.
-pub const FIELDS_MAX: usize = 100;
-/// The number of header fields for which the parser has room on the stack. If the configured limit
-/// on header fields is higher, the parser allocates that room on the heap.
-const STACK_FIELDS: usize = 100;
 
 pub enum Head {
     /// A 1xx response other than 101, which the final response will follow.
@@ -44,23 +36,13 @@ pub fn take<B>(
     request: &mut Request<B>,
     fields_max: usize,
 ) -> Result<Option<Head>, Http1Error> {
-    // httparse needs room for the fields, which is on the stack unless `fields_max` is too large.
-    let mut stack_fields = [const { MaybeUninit::uninit() }; STACK_FIELDS];
-    let mut heap_fields = Vec::new();
-    let fields = match stack_fields.get_mut(..fields_max) {
-        Some(fields) => fields,
-        // The array on the stack is too small for `fields_max` header fields, so use the heap.
-        None => {
-            heap_fields.resize(fields_max, MaybeUninit::uninit());
-            heap_fields.as_mut_slice()
-        }
-    };
+    let mut space = FieldSpace::new();
     let mut parsed = httparse::Response::new(&mut []);
     let outcome = ParserConfig::default()
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true)
-        .parse_response_with_uninit_headers(&mut parsed, unread, fields)?;
+        .parse_response_with_uninit_headers(&mut parsed, unread, space.for_fields(fields_max))?;
     let Status::Complete(length) = outcome else {
         return Ok(None);
     };
@@ -74,18 +56,16 @@ pub fn take<B>(
 
     let status = parsed.code.and_then(|code| StatusCode::from_u16(code).ok());
     let status = status.ok_or(httparse::Error::Status)?;
+    let share = |value: &[u8]| unread.slice_ref(value);
     let head = if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
-        Head::Interim(status, header_map(HeaderMap::new(), parsed.headers, unread))
+        Head::Interim(status, header_map(HeaderMap::new(), parsed.headers, share))
     } else {
         let framing = framing(request.method(), status, parsed.headers)?;
         let keeps_alive = keeps_alive(&parsed, framing);
         let mut response = Response::new(());
         *response.status_mut() = status;
-        *response.headers_mut() = header_map(
-            std::mem::take(request.headers_mut()),
-            parsed.headers,
-            unread,
-        );
+        *response.headers_mut() =
+            header_map(std::mem::take(request.headers_mut()), parsed.headers, share);
         if let Some(reason) = custom_reason(&parsed, status) {
             response.extensions_mut().insert(reason);
         }
@@ -165,25 +145,16 @@ fn framing(
     }
 }
 
-fn parse_length(digits: &[u8]) -> Option<u64> {
-    if digits.is_empty() {
-        return None;
-    }
-    // The length must fit into an `i64`, because most clients would read a larger one as negative.
-    let mut length: i64 = 0;
-    for byte in digits {
-        let digit = char::from(*byte).to_digit(10)?;
-        length = length.checked_mul(10)?.checked_add(digit.into())?;
-    }
-    Some(length.unsigned_abs())
-}
-
-/// Replaces the contents of `map` with fields that were parsed from `source`.
-pub fn header_map(mut map: HeaderMap, fields: &[Header<'_>], source: &Bytes) -> HeaderMap {
+/// Replaces the contents of `map` with `fields`. `to_bytes` shares or copies the bytes of a value.
+pub fn header_map(
+    mut map: HeaderMap,
+    fields: &[Header<'_>],
+    to_bytes: impl Fn(&[u8]) -> Bytes,
+) -> HeaderMap {
     map.clear();
     for field in fields {
         if let Ok(name) = names::parse(field.name)
-            && let Ok(value) = HeaderValue::from_maybe_shared(source.slice_ref(field.value))
+            && let Ok(value) = HeaderValue::from_maybe_shared(to_bytes(field.value))
                 .or_else(|_| unfolded(field.value))
         {
             map.append(name, value);
@@ -220,15 +191,6 @@ mod tests {
         for byte in 0..=u8::MAX {
             let is_forbidden = byte.is_ascii_control() && !b"\t\r\n".contains(&byte);
             assert_eq!(has_control_character(&[b'a', byte, b'a']), is_forbidden);
-        }
-    }
-
-    #[test]
-    fn a_length_consists_of_digits_and_fits_into_an_i64() {
-        let largest = Some(i64::MAX.unsigned_abs());
-        assert_eq!(parse_length(b"009223372036854775807"), largest);
-        for invalid in ["", "9223372036854775808", "+1", "-0", "1 2", "1a", "\u{b2}"] {
-            assert_eq!(parse_length(invalid.as_bytes()), None, "{invalid:?}");
         }
     }
 }

@@ -9,9 +9,10 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod comparison;
-mod framing;
+pub(super) mod fields;
+pub(super) mod framing;
 mod head;
-mod names;
+pub(super) mod names;
 mod reader;
 mod stream;
 #[cfg(test)]
@@ -23,7 +24,6 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -55,7 +55,7 @@ pub struct Http1 {
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
     /// The connection of the latest request's client, whose half-close is passed on to the
     /// instance. `None` for an HTTP/2 client, which resets its stream instead.
-    client: Option<Arc<Http1Link>>,
+    client: Option<Rc<Http1Link>>,
 }
 
 /// Why an instance has not delivered a complete response.

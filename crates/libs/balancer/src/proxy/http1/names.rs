@@ -1,6 +1,6 @@
-//! Converts the field names in responses to `HeaderName`s, and remembers the results.
+//! Converts the field names in messages to `HeaderName`s, and remembers the results.
 //!
-//! Instances send the same few names again and again. Converting one means validating it, changing
+//! Clients and instances send the same few names again and again. Converting one means validating it, changing
 //! it to lower case and, unless it is a standard name, allocating a copy.
 //!
 //! Invariant: a cached name is used only for exactly the same text, so the cache changes no result.
@@ -11,11 +11,11 @@ use hyper::header::{HeaderName, InvalidHeaderName};
 
 /// The size of each thread's cache. A name replaces any other one that needs the same slot.
 const SLOT_COUNT: usize = 256;
-/// Longer names are not cached, so that an instance cannot make the cache large.
+/// Longer names are not cached, so that a peer cannot make the cache large.
 const CACHED_NAME_BYTES_MAX: usize = 64;
 
 struct CachedName {
-    /// The name as the instance has spelled it.
+    /// The name as the peer has spelled it.
     text: Box<str>,
     name: HeaderName,
 }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::task::coop::unconstrained;
 
 use super::Http1Error;
-use super::framing::Framing;
+use super::framing::{Framing, LineEnds};
 use super::head::{self, Head};
 use crate::limits::Limits;
 
@@ -133,11 +133,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
 
     /// Returns how many bytes of the body are still to come, if that is known.
     pub fn bytes_left(&self) -> Option<u64> {
-        if let Framing::Length(left) = self.framing {
-            Some(left)
-        } else {
-            None
-        }
+        self.framing.bytes_left()
     }
 
     /// Returns the bytes that have been read past the response, and the stream that has the rest.
@@ -151,7 +147,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame<Bytes>>, Http1Error>> {
         loop {
-            let frame = self.framing.take(&mut self.unread)?;
+            let frame = self.framing.take(&mut self.unread, LineEnds::Lenient)?;
             let is_body_complete = self.bytes_left() == Some(0);
             if frame.is_some() || is_body_complete {
                 return Poll::Ready(Ok(frame));

@@ -167,6 +167,16 @@ proptest! {
     }
 
     #[test]
+    fn a_damaged_request_is_read_as_hyper_reads_it(damage: [(proptest::sample::Index, u8); 2]) {
+        let requests = "PUT /a HTTP/1.1|Content-Length: 3||abc\
+            PUT /c HTTP/1.1|Expect: 100-continue|Transfer-Encoding: chunked||2;d|ab|0|E: f||\
+            GET /f HTTP/1.1||";
+        let mut requests = requests.replace('|', "\r\n").into_bytes();
+        damage.iter().for_each(|(at, byte)| *at.get_mut(&mut requests) = *byte);
+        comparison::compare_requests(&requests);
+    }
+
+    #[test]
     fn a_damaged_request_keeps_its_body(damage: [(proptest::sample::Index, u8); 2]) {
         let requests = "PUT /a HTTP/1.1|Content-Length: 3||\"b\"\
             PUT /c HTTP/1.1|Expect: 100-continue|Transfer-Encoding: chunked||2;d|\"<|0|E: <||\

@@ -10,13 +10,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use hyper::body::Body as _;
-use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName};
 use hyper::{Method, Request};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 
 use super::Http1Error;
+use super::fields::{announced_trailers, put_chunk_size, put_field, put_last_chunk};
 use super::stream::SharedStream;
-use crate::proxy::head::headers::list_items;
 use crate::proxy::upload::RequestBody;
 
 /// Body frames that have already arrived are combined into writes of at least this size.
@@ -72,7 +72,7 @@ impl Writer {
             if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
                 announces_body = true;
             } else {
-                self.put_field(name, value);
+                put_field(name, value.as_bytes(), &mut self.buffer);
             }
         }
         let Some(length) = request.body().size_hint().exact() else {
@@ -82,7 +82,9 @@ impl Writer {
             };
         };
         if length > 0 || announces_body {
-            self.put_field(&header::CONTENT_LENGTH, &length.into());
+            let mut digits = itoa::Buffer::new();
+            let length = digits.format(length).as_bytes();
+            put_field(&header::CONTENT_LENGTH, length, &mut self.buffer);
         }
         self.put(b"\r\n");
         BodyFormat::Length(length)
@@ -150,7 +152,7 @@ impl Writer {
             // An empty chunk would end the body.
             BodyFormat::Chunked { .. } if data.is_empty() => {}
             BodyFormat::Chunked { .. } => {
-                self.put(format!("{:X}\r\n", data.len()).as_bytes());
+                put_chunk_size(data.len(), &mut self.buffer);
                 self.put(data);
                 self.put(b"\r\n");
             }
@@ -168,23 +170,10 @@ impl Writer {
             BodyFormat::Length(0) => {}
             BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
             BodyFormat::Chunked { trailers } => {
-                self.put(b"0\r\n");
-                for (name, value) in received_trailers {
-                    if trailers.contains(name) {
-                        self.put_field(name, value);
-                    }
-                }
-                self.put(b"\r\n");
+                put_last_chunk(received_trailers, &trailers, &mut self.buffer);
             }
         }
         Ok(())
-    }
-
-    fn put_field(&mut self, name: &HeaderName, value: &HeaderValue) {
-        self.put(name.as_ref());
-        self.put(b": ");
-        self.put(value.as_bytes());
-        self.put(b"\r\n");
     }
 
     fn put(&mut self, bytes: &[u8]) {
@@ -200,14 +189,4 @@ impl Drop for Writer {
             let _ = Pin::new(&mut self.stream).poll_shutdown(&mut context);
         }
     }
-}
-
-fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
-    let names = headers
-        .get_all(header::TRAILER)
-        .iter()
-        .flat_map(|value| list_items(value.as_bytes()));
-    names
-        .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .collect()
 }

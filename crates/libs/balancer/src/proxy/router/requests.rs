@@ -15,16 +15,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Uri, Version};
 
 use super::context::RequestContext;
 use super::handler::Destination;
 use super::{Alternative, Backend, ClientAddress, Decision, Handler as _, MaybePending, ProxyMode};
+use crate::proxy::head::headers::prepare_request;
 use crate::proxy::head::hops::apply_max_forwards;
-use crate::proxy::head::prepare::{
-    InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
-};
+use crate::proxy::head::prepare::{InstanceHost, Route, add_hop, is_grpc, prepare_http2};
 use crate::proxy::instance::routed::RulesAndPools;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::reply::Reply;
@@ -68,14 +66,14 @@ pub(in crate::proxy) async fn prepare(
     }
 
     let arrived_as_grpc = is_grpc_call(head);
-    // `upgrade` holds `Some` if the client asks to switch protocols, for example to WebSocket.
-    let upgrade = match mode {
-        ProxyMode::Mesh => prepare_head(head, None),
+    let prepared = match mode {
+        ProxyMode::Mesh => prepare_request(head, None),
         ProxyMode::Reverse | ProxyMode::MeshIngress => {
-            prepare_head(head, Some(&client.info(&listener_pools.rules.settings)))
+            prepare_request(head, Some(&client.info(&listener_pools.rules.settings)))
         }
     };
-    let upgrade = upgrade.inspect_err(|_| report_undecided(head, context))?;
+    // An upgrade asks to switch protocols, for example to WebSocket.
+    let is_upgrade = prepared.inspect_err(|_| report_undecided(head, context))?;
 
     let decision = match ask_handler(&listener_pools, mode, head, &context) {
         MaybePending::Ready(decision) => decision?,
@@ -103,7 +101,7 @@ pub(in crate::proxy) async fn prepare(
         ProxyMode::Reverse => is_grpc_call(head),
         ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
     };
-    let uses_http2 = next_hop.uses_http2(is_grpc, upgrade.as_ref());
+    let uses_http2 = next_hop.uses_http2(is_grpc, is_upgrade);
     let (pools, mut route) = next_hop.prepare(head, mode, uses_http2)?;
 
     // An `Exchange` is an observer that follows the request's progress. A request has at most one,
@@ -117,7 +115,7 @@ pub(in crate::proxy) async fn prepare(
     route.pin = forward.pin;
     route.retries = forward.retries;
     route.fallback = forward.fallback;
-    route.upgrade = upgrade;
+    route.is_upgrade = is_upgrade;
     Ok(Prepared::Forward(pools, route))
 }
 
@@ -138,7 +136,7 @@ pub(in crate::proxy) fn fall_back(
     if !next_hop.service.retries.spend() {
         return None;
     }
-    let uses_http2 = next_hop.uses_http2(is_grpc_call(&head), failed.upgrade.as_ref());
+    let uses_http2 = next_hop.uses_http2(is_grpc_call(&head), failed.is_upgrade);
     let (pools, route) = next_hop.prepare(&mut head, mode, uses_http2).ok()?;
     if let Some(tally) = forward.tally {
         context.progress.count_in(tally);
@@ -156,7 +154,7 @@ pub(in crate::proxy) fn fall_back(
         pin: forward.pin,
         retries: forward.retries,
         fallback: forward.fallback,
-        upgrade: failed.upgrade,
+        is_upgrade: failed.is_upgrade,
         exchange: failed.exchange,
         ..route
     };
@@ -234,8 +232,8 @@ impl NextHop {
     }
 
     /// True if a request goes to its instance over HTTP/2. A switch of protocols needs HTTP/1.1.
-    fn uses_http2(&self, is_grpc: bool, upgrade: Option<&OnUpgrade>) -> bool {
-        (is_grpc || self.is_http2) && upgrade.is_none()
+    fn uses_http2(&self, is_grpc: bool, is_upgrade: bool) -> bool {
+        (is_grpc || self.is_http2) && !is_upgrade
     }
 
     /// Rewrites the head of a request for its instance, and returns the connection pools and the

@@ -1,0 +1,185 @@
+//! Parses the head (request line and header fields) of an HTTP/1 request, and works out where its
+//! body ends.
+//!
+//! Invariant: the headers of a parsed request announce the length of its body in at most one way.
+//! Source: RFC 9112, sections 3, 6 and 9.3.
+
+use bytes::Bytes;
+use httparse::{Header, ParserConfig};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, TE, TRANSFER_ENCODING};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, StatusCode, Uri, Version};
+
+use super::response::Recipient;
+use crate::proxy::head::headers::{has_item, list_items};
+use crate::proxy::http1::fields::{FieldSpace, parse_length};
+use crate::proxy::http1::framing::Framing;
+use crate::proxy::http1::names;
+use crate::request_lines::Reader;
+
+/// The longest request target that the type `Uri` can hold.
+const TARGET_BYTES_MAX: usize = 65_534;
+
+pub struct RequestHead {
+    pub parts: Parts,
+    /// How the end of the request's body is found.
+    pub framing: Framing,
+    pub recipient: Recipient,
+}
+
+/// Why the bytes from a client are not a request that the proxy can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidHead {
+    #[error("the request is not valid HTTP: {0}")]
+    Syntax(httparse::Error),
+    #[error("the URL of the request is invalid")]
+    Target,
+    #[error("the URL of the request is too long")]
+    TargetTooLong,
+    #[error("the request has an invalid Content-Length")]
+    Length,
+    #[error("the request has an invalid Transfer-Encoding")]
+    Coding,
+    #[error("the head of the request is longer than max_header_bytes")]
+    TooLong,
+    #[error("the request has more headers than max_headers")]
+    TooManyFields,
+    #[error("the name of a header is too long")]
+    NameTooLong,
+}
+
+/// What the header fields of a request say about its body and its connection.
+#[derive(Default)]
+struct Announcements {
+    length: Option<u64>,
+    /// `None` without `Transfer-Encoding`. Otherwise, whether its last coding is `chunked`.
+    is_chunked: Option<bool>,
+    wants_close: bool,
+    wants_keep_alive: bool,
+    accepts_trailers: bool,
+}
+
+impl InvalidHead {
+    pub fn status(self) -> StatusCode {
+        match self {
+            InvalidHead::Syntax(_)
+            | InvalidHead::Target
+            | InvalidHead::Length
+            | InvalidHead::Coding => StatusCode::BAD_REQUEST,
+            InvalidHead::TargetTooLong => StatusCode::URI_TOO_LONG,
+            InvalidHead::TooLong | InvalidHead::TooManyFields | InvalidHead::NameTooLong => {
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
+            }
+        }
+    }
+}
+
+impl From<httparse::Error> for InvalidHead {
+    fn from(error: httparse::Error) -> InvalidHead {
+        match error {
+            httparse::Error::TooManyHeaders => InvalidHead::TooManyFields,
+            other => InvalidHead::Syntax(other),
+        }
+    }
+}
+
+/// Parses the head in `bytes`, or returns `None` if they are only the start of one. The request's
+/// headers reuse the memory of `spare_headers`, which must be empty.
+///
+/// # Errors
+/// Fails if the head is invalid, or does not determine the length of the body.
+#[inline]
+pub fn parse(
+    bytes: Bytes,
+    spare_headers: &mut HeaderMap,
+    fields_max: usize,
+) -> Result<Option<RequestHead>, InvalidHead> {
+    // Other servers accept some characters in URLs that `Uri` rejects, such as quotes.
+    let bytes = Reader::Proxy.encode_head(&bytes).map_or(bytes, Bytes::from);
+    let mut space = FieldSpace::new();
+    let mut parsed = httparse::Request::new(&mut []);
+    let status = ParserConfig::default().parse_request_with_uninit_headers(
+        &mut parsed,
+        &bytes,
+        space.for_fields(fields_max),
+    )?;
+    let (true, Some(method), Some(target)) = (status.is_complete(), parsed.method, parsed.path)
+    else {
+        return Ok(None);
+    };
+    if target.len() > TARGET_BYTES_MAX {
+        return Err(InvalidHead::TargetTooLong);
+    }
+
+    let (mut parts, ()) = Request::new(()).into_parts();
+    parts.method = Method::from_bytes(method.as_bytes()).map_err(|_| httparse::Error::Token)?;
+    parts.uri = Uri::from_maybe_shared(bytes.slice_ref(target.as_bytes()))
+        .map_err(|_| InvalidHead::Target)?;
+    // httparse reports only the minor version.
+    let is_http10 = parsed.version == Some(0);
+    if is_http10 {
+        parts.version = Version::HTTP_10;
+    }
+    std::mem::swap(&mut parts.headers, spare_headers);
+    let announced = add_fields(parsed.headers, &bytes, &mut parts.headers)?;
+
+    let framing = match announced.is_chunked {
+        None => Framing::Length(announced.length.unwrap_or(0)),
+        Some(true) if !is_http10 => Framing::ChunkSize,
+        Some(_) => return Err(InvalidHead::Coding),
+    };
+    // A proxy in front of this one may have believed the length, and expect the next request
+    // elsewhere. So the chunks count, and no further request is read.
+    let has_two_lengths = announced.is_chunked.is_some() && announced.length.is_some();
+    if has_two_lengths {
+        parts.headers.remove(CONTENT_LENGTH);
+    }
+    let is_persistent = announced.wants_keep_alive || !is_http10;
+    let recipient = Recipient {
+        is_http10,
+        wants_only_head: parts.method == Method::HEAD,
+        accepts_trailers: announced.accepts_trailers,
+        keeps_alive: is_persistent && !announced.wants_close && !has_two_lengths,
+    };
+    Ok(Some(RequestHead {
+        parts,
+        framing,
+        recipient,
+    }))
+}
+
+/// Adds fields that were parsed from `source` to `headers`, and returns what they announce.
+#[inline]
+fn add_fields(
+    fields: &[Header<'_>],
+    source: &Bytes,
+    headers: &mut HeaderMap,
+) -> Result<Announcements, InvalidHead> {
+    let mut announced = Announcements::default();
+    for field in fields {
+        // httparse has already checked the characters of the name.
+        let name = names::parse(field.name).map_err(|_| InvalidHead::NameTooLong)?;
+        if name == CONTENT_LENGTH {
+            let length = parse_length(field.value).ok_or(InvalidHead::Length)?;
+            match announced.length.replace(length) {
+                None => {}
+                Some(earlier) if earlier == length => continue,
+                Some(_) => return Err(InvalidHead::Length),
+            }
+        } else if name == TRANSFER_ENCODING {
+            let last_coding = list_items(field.value).last().unwrap_or_default();
+            announced.is_chunked = Some(last_coding.eq_ignore_ascii_case(b"chunked"));
+        } else if name == CONNECTION {
+            announced.wants_close |= has_item(field.value, "close");
+            announced.wants_keep_alive |= has_item(field.value, "keep-alive");
+        } else if name == TE {
+            announced.accepts_trailers |= has_item(field.value, "trailers");
+        }
+        let value = HeaderValue::from_maybe_shared(source.slice_ref(field.value))
+            .map_err(|_| httparse::Error::HeaderValue)?;
+        headers
+            .try_append(name, value)
+            .map_err(|_| InvalidHead::TooManyFields)?;
+    }
+    Ok(announced)
+}

@@ -1,0 +1,313 @@
+//! Serves an HTTP/1.0 or HTTP/1.1 client, one request after another (ADR 15).
+//!
+//! `head` parses a request, and `response` encodes its response. `Transport` owns the socket, and
+//! reads ahead into an `Input`, from which the heads and the bodies of the requests are taken.
+//!
+//! Invariant: the next request is read only if it is certain where the previous one has ended.
+
+mod half_close;
+mod head;
+pub(in crate::proxy) mod input;
+mod response;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod upgraded;
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper::body::Body;
+use hyper::{HeaderMap, Response};
+use tokio::time::Instant;
+
+use self::head::{InvalidHead, RequestHead};
+pub use self::input::Http1Body;
+use self::input::SharedInput;
+use self::response::{AfterResponse, BodyFormat, Recipient};
+use self::transport::Transport;
+pub use self::upgraded::Upgraded;
+use super::client::ClientRequest;
+use super::{Client, Http1Link, InterimChannel, until_end};
+use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
+use crate::proxy::http::{Answer, Worker};
+use crate::proxy::instance::errors::BoxError;
+use crate::proxy::refusal::Refusal;
+use crate::proxy::socket::Probe;
+use crate::proxy::tls::ClientStream;
+use crate::proxy::upload::{RequestBody, Source};
+use crate::rounds;
+
+/// Parts of a response body that have already arrived are combined into writes of this size.
+const WRITE_BYTES_MIN: usize = 8 << 10;
+
+struct Connection<'a> {
+    worker: &'a Worker,
+    client: &'a Rc<Client>,
+    link: &'a Rc<Http1Link>,
+    input: &'a SharedInput,
+    /// This field comes before `transport`, so that it is dropped while the socket is still open.
+    reset_on_drop: ResetOnDrop<'a>,
+    transport: Transport<'a>,
+    /// The emptied header map of the last response, whose memory the next request reuses.
+    spare_headers: HeaderMap,
+}
+
+/// Why a connection has ended before its time.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the client has closed its side, and half_close_timeout has expired")]
+    ClientGone,
+    #[error("the response broke off: {0}")]
+    BrokenResponse(BoxError),
+    #[error("the response has another length than it has announced")]
+    WrongLength,
+    #[error("the response did not end in time")]
+    Overdue,
+}
+
+/// Makes a connection end with a TCP reset while it is armed. If a body ends when the connection
+/// closes, only a reset tells the client that the body is incomplete.
+///
+/// Source: RFC 9112, section 8.
+struct ResetOnDrop<'a> {
+    socket: &'a Probe,
+    is_armed: bool,
+}
+
+/// Serves one connection. `prefix` contains the bytes that have already been read from the client.
+pub async fn serve(
+    worker: &Rc<Worker>,
+    client: &Rc<Client>,
+    stream: ClientStream,
+    prefix: &[u8],
+) -> Result<(), BoxError> {
+    let link = &Rc::<Http1Link>::default();
+    let input = &SharedInput::new(prefix, &client.limits);
+    let connection = Connection {
+        worker,
+        client,
+        link,
+        input,
+        reset_on_drop: ResetOnDrop {
+            socket: &client.probe,
+            is_armed: false,
+        },
+        transport: Transport::new(stream, link, input, &client.limits),
+        spare_headers: HeaderMap::new(),
+    };
+    let is_delivering = |_since_shutdown: Duration| link.is_closing.get();
+    // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
+    // request that it cannot retry. Instead, the next response has `Connection: close`.
+    let never_retired = pending();
+    let ended = until_end(
+        Box::pin(connection.run()),
+        // A graceful shutdown needs only `client.is_ending`, which `until_end` sets.
+        |_connection| (),
+        is_delivering,
+        never_retired,
+        worker,
+        client,
+    )
+    .await;
+    // Another task may still wait for the rest of a request's body.
+    input.close();
+    Ok(ended?)
+}
+
+impl Connection<'_> {
+    async fn run(mut self) -> Result<(), ConnectionError> {
+        let mut answered_at = None;
+        loop {
+            let is_ending = || self.client.is_ending.get();
+            let next_head = self.transport.next_head(&mut self.spare_headers, is_ending);
+            let after_response = match next_head.await? {
+                Ok(Some(head)) => self.answer(head).await?,
+                Ok(None) => break,
+                Err(invalid) => Box::pin(self.refuse(invalid)).await?,
+            };
+
+            // A response may be complete before the body of its request is.
+            if self.input.is_in_body() {
+                answered_at = Some(Instant::now());
+                self.transport.await_end_of_body().await?;
+            }
+            if self.input.has_lost_track() {
+                break;
+            }
+            match (after_response, self.link.take_socket_request()) {
+                (AfterResponse::NextRequest, _) => answered_at = None,
+                (AfterResponse::SwitchProtocols, Some(tunnel)) => {
+                    // If the tunnel has already ended, this closes the socket.
+                    let _ = tunnel.send(self.transport.into_upgraded());
+                    return Ok(());
+                }
+                _ => break,
+            }
+        }
+
+        let discard_until =
+            answered_at.unwrap_or_else(Instant::now) + self.client.limits.discard_timeout;
+        let on_sent = || self.reset_on_drop.is_armed = false;
+        Box::pin(self.transport.close(discard_until, on_sent)).await?;
+        Ok(())
+    }
+
+    /// Gets the response to one request, and sends it.
+    async fn answer(&mut self, head: RequestHead) -> Result<AfterResponse, ConnectionError> {
+        let Connection { worker, client, .. } = *self;
+        let _open_request = ClientRequest::begin(client);
+        let RequestHead {
+            parts,
+            framing,
+            mut recipient,
+        } = head;
+        let body = match self.input.begin_body(framing) {
+            // Each arriving part of the body updates `last_at`, from which the idle timeout counts.
+            Some(body) => RequestBody::new(Source::Http1(body), &client.limits, &client.last_at),
+            None => RequestBody::default(),
+        };
+        let Answer {
+            response,
+            watchers,
+            deadline,
+            ends_connection,
+            ..
+        } = {
+            let channel = InterimChannel::Http1(self.link);
+            let mut answering = pin!(worker.answer(parts, body, client, channel));
+            self.transport
+                .wait_for(|context| answering.as_mut().poll(context))
+                .await?
+        };
+        if ends_connection || self.should_close() {
+            recipient.keeps_alive = false;
+        }
+        // Yield, so that this thread's tasks all read first and then all write, which makes better
+        // use of the CPU's caches.
+        rounds::before_write().await;
+
+        let sending = self.send(response, recipient, &watchers);
+        let Some(deadline) = deadline else {
+            return sending.await;
+        };
+        tokio::select! {
+            biased;
+            sent = sending => sent,
+            () = deadline.reached() => {
+                // The timeout counts as a failure of the instance, unless the response is late
+                // because the client reads slowly.
+                if !client.probe.is_backed_up() {
+                    watchers.note_overdue();
+                }
+                Err(ConnectionError::Overdue)
+            }
+        }
+    }
+
+    /// Returns true if the connection should not carry another request.
+    fn should_close(&self) -> bool {
+        self.client.is_ending.get()
+            || self.input.has_lost_track()
+            || self.client.probe.is_retired()
+            || self.worker.shared.stop.is_cancelled()
+    }
+
+    /// Responds to bytes that are not a valid request.
+    async fn refuse(&mut self, invalid: InvalidHead) -> Result<AfterResponse, ConnectionError> {
+        let client = self.client.address;
+        tracing::debug!(%client, reason = %invalid, "a client sent an invalid request");
+        let refusal = Refusal::new(invalid.status(), invalid.to_string());
+        let _open_request = ClientRequest::begin(self.client);
+        let response = Answer::of(refusal).response;
+        self.send(response, Recipient::default(), &Watchers::default())
+            .await
+    }
+
+    /// Sends a response, and reports the progress of its body to `watchers`.
+    async fn send(
+        &mut self,
+        response: Response<ResponseBody>,
+        recipient: Recipient,
+        watchers: &Watchers,
+    ) -> Result<AfterResponse, ConnectionError> {
+        let (mut head, mut body) = response.into_parts();
+        let length = if body.is_end_stream() {
+            Some(0)
+        } else {
+            body.size_hint().exact()
+        };
+        let output = self.transport.begin_response();
+        let (format, after_response) = response::put_head(&head, length, recipient, output);
+        head.headers.clear();
+        self.spare_headers = head.headers;
+        self.reset_on_drop.is_armed = matches!(format, BodyFormat::UntilClose);
+        self.send_body(&mut body, format, watchers).await?;
+        Ok(after_response)
+    }
+
+    /// Sends the buffered head of a response, and then its body as that arrives.
+    async fn send_body(
+        &mut self,
+        body: &mut ResponseBody,
+        mut format: BodyFormat,
+        watchers: &Watchers,
+    ) -> Result<(), ConnectionError> {
+        let transport = &mut self.transport;
+        let mut trailers = None;
+        while !format.is_complete() {
+            let mut poll_frame = |context: &mut Context<'_>| {
+                let mut watched = WatchedBody {
+                    body,
+                    watchers,
+                    has_client_closed: self.link.has_ended(),
+                };
+                Pin::new(&mut watched).poll_frame(context)
+            };
+            // Frames that are ready go out together. If none is ready, the client first gets the
+            // data so far.
+            let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
+                Poll::Ready(frame) => frame,
+                Poll::Pending => {
+                    transport.flush_with(&[], &[]).await?;
+                    transport.wait_for(poll_frame).await?
+                }
+            };
+            let Some(frame) = frame else { break };
+            let data = match frame.map_err(ConnectionError::BrokenResponse)?.into_data() {
+                Ok(data) => data,
+                // `into_data` hands the frame back if it holds trailers, which end the body.
+                Err(frame) => {
+                    trailers = frame.into_trailers().ok();
+                    break;
+                }
+            };
+
+            let suffix = format.put_prefix(data.len(), &mut transport.output)?;
+            let is_enough = transport.output.len() + data.len() >= WRITE_BYTES_MIN;
+            if is_enough || format.is_complete() {
+                transport.flush_with(&data, suffix).await?;
+            } else {
+                transport.output.extend_from_slice(&data);
+                transport.output.extend_from_slice(suffix);
+            }
+        }
+        format.put_end(trailers, &mut transport.output)?;
+        transport.flush_with(&[], &[]).await?;
+        Ok(())
+    }
+}
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        if self.is_armed {
+            self.socket.reset_on_close();
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Helpers for the header fields and the chunks of HTTP/1 messages, which both the connections from
+//! clients and those to instances use.
+
+use std::mem::MaybeUninit;
+
+use httparse::Header;
+use hyper::header::{HeaderMap, HeaderName, TRAILER};
+
+use crate::proxy::head::headers::list_items;
+
+/// The number of header fields for which `FieldSpace` has room on the stack.
+const STACK_FIELDS: usize = 100;
+
+/// The room that httparse needs for the fields of a message.
+pub struct FieldSpace<'a> {
+    stack: [MaybeUninit<Header<'a>>; STACK_FIELDS],
+    heap: Vec<MaybeUninit<Header<'a>>>,
+}
+
+impl<'a> FieldSpace<'a> {
+    #[inline]
+    pub fn new() -> FieldSpace<'a> {
+        FieldSpace {
+            stack: [const { MaybeUninit::uninit() }; STACK_FIELDS],
+            heap: Vec::new(),
+        }
+    }
+
+    /// Returns room for exactly `count` fields, which is on the stack unless they are too many.
+    #[inline]
+    pub fn for_fields(&mut self, count: usize) -> &mut [MaybeUninit<Header<'a>>] {
+        self.stack.get_mut(..count).unwrap_or_else(|| {
+            self.heap.resize(count, MaybeUninit::uninit());
+            &mut self.heap
+        })
+    }
+}
+
+/// Parses the value of `Content-Length`.
+pub fn parse_length(digits: &[u8]) -> Option<u64> {
+    if digits.is_empty() {
+        return None;
+    }
+    // The length must fit into an `i64`, because most programs would read a larger one as negative.
+    let mut length: i64 = 0;
+    for byte in digits {
+        let digit = char::from(*byte).to_digit(10)?;
+        length = length.checked_mul(10)?.checked_add(digit.into())?;
+    }
+    Some(length.unsigned_abs())
+}
+
+/// Returns the names that the header `Trailer` lists.
+pub fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
+    let lists = headers.get_all(TRAILER).iter();
+    lists
+        .flat_map(|value| list_items(value.as_bytes()))
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
+        .collect()
+}
+
+#[inline]
+pub fn put_field(name: &HeaderName, value: &[u8], output: &mut Vec<u8>) {
+    output.extend_from_slice(name.as_ref());
+    output.extend_from_slice(b": ");
+    output.extend_from_slice(value);
+    output.extend_from_slice(b"\r\n");
+}
+
+/// Appends the line that starts a chunk.
+pub fn put_chunk_size(data_bytes: usize, output: &mut Vec<u8>) {
+    output.extend_from_slice(format!("{data_bytes:X}\r\n").as_bytes());
+}
+
+/// Appends the end of a chunked body, with those of the `trailers` that were `announced`.
+pub fn put_last_chunk(trailers: &HeaderMap, announced: &[HeaderName], output: &mut Vec<u8>) {
+    output.extend_from_slice(b"0\r\n");
+    for (name, value) in trailers {
+        if announced.contains(name) {
+            put_field(name, value.as_bytes(), output);
+        }
+    }
+    output.extend_from_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_consists_of_digits_and_fits_into_an_i64() {
+        let largest = Some(i64::MAX.unsigned_abs());
+        assert_eq!(parse_length(b"009223372036854775807"), largest);
+        for invalid in ["", "9223372036854775808", "+1", "-0", "1 2", "1a", "\u{b2}"] {
+            assert_eq!(parse_length(invalid.as_bytes()), None, "{invalid:?}");
+        }
+    }
+}
