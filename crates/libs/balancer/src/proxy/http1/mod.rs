@@ -24,7 +24,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame};
@@ -101,10 +101,22 @@ impl Http1 {
         self.probe.is_retired()
     }
 
-    /// Returns false if the instance has closed the connection, has announced that it will, or has
-    /// sent unexpected bytes.
+    /// Returns false if the instance has announced that it will close the connection, or has sent
+    /// more than its response.
+    pub fn is_reusable(&self) -> bool {
+        self.reader.is_reusable()
+    }
+
+    /// Like `is_reusable`, but also returns false if the instance has closed the connection or sent
+    /// bytes since its response.
     pub fn is_open(&mut self) -> bool {
-        self.reader.is_open()
+        self.reader.is_open(&mut Context::from_waker(Waker::noop()))
+    }
+
+    /// Like `is_open`, for the task that is about to send a request. Registering that task's own
+    /// waker saves replacing it when the task waits for the response.
+    pub async fn is_open_for_task(&mut self) -> bool {
+        poll_fn(|context| Poll::Ready(self.reader.is_open(context))).await
     }
 
     /// Sends a request, and waits for the head of the response. To save an allocation, the

@@ -9,7 +9,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::body::Frame;
@@ -57,10 +57,16 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }
     }
 
+    /// Returns true if the last response allows another request on the connection.
+    pub fn is_reusable(&self) -> bool {
+        self.keeps_alive && self.unread.is_empty()
+    }
+
     /// Returns true if the connection can carry another request, which requires the instance to be
-    /// silent between responses. The check usually needs no system call.
-    pub fn is_open(&mut self) -> bool {
-        self.keeps_alive = self.keeps_alive && self.unread.is_empty() && self.is_silent();
+    /// silent between responses. The check usually needs no system call, and makes the next bytes
+    /// from the instance wake the task of `context`.
+    pub fn is_open(&mut self, context: &mut Context<'_>) -> bool {
+        self.keeps_alive = self.is_reusable() && self.is_silent(context);
         self.keeps_alive
     }
 
@@ -69,7 +75,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     /// If data is waiting, this check consumes one byte of it. Losing the byte does no harm: a
     /// backend must not send anything between responses, so the caller discards the connection
     /// anyway.
-    fn is_silent(&mut self) -> bool {
+    fn is_silent(&mut self, context: &mut Context<'_>) -> bool {
         let stream = &mut self.stream;
         // Try to read one byte, to find out whether the backend has sent anything. Without
         // `unconstrained`, tokio returns `Pending` once the task has used up its scheduling budget.
@@ -78,7 +84,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
             Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
         }));
         pin!(read)
-            .poll(&mut Context::from_waker(Waker::noop()))
+            .poll(context)
             .is_pending()
     }
 

@@ -29,7 +29,8 @@ async fn describe(
         }
     }
     tokio::task::yield_now().await;
-    Ok(text + if reader.is_open() { " kept" } else { " closed" })
+    let is_open = reader.is_open(&mut Context::from_waker(Waker::noop()));
+    Ok(text + if is_open { " kept" } else { " closed" })
 }
 
 /// The instance sends parts of this size, and closes the connection once the reader is stuck.

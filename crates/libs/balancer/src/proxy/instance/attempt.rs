@@ -20,7 +20,6 @@ use crate::proxy::connection::Interim;
 use crate::proxy::refusal::Failure;
 use crate::proxy::tally::FaultKind;
 use crate::proxy::upload::RequestBody;
-use crate::rounds;
 use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
 
@@ -88,18 +87,10 @@ impl Attempt<'_> {
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
             let is_reused_http1 = is_reused && !wants_http2;
-            if is_reused_http1 {
-                if is_idempotent {
-                    // Let this thread's other tasks finish their socket reads before this request
-                    // is written, so that the tasks' writes happen together. Alternating is slower,
-                    // because each write runs enough kernel code to evict the proxy's code from the
-                    // CPU's caches.
-                    rounds::before_write().await;
-                } else {
-                    // Let the runtime notice if the instance has just closed the idle connection,
-                    // because this request could not be retried after it was sent.
-                    yield_now().await;
-                }
+            if is_reused_http1 && !is_idempotent {
+                // Let the runtime notice if the instance has just closed the idle connection,
+                // because this request could not be retried after it was sent.
+                yield_now().await;
             }
             let body = request.body().clone();
             let response_timeout = self.settings.response_timeout.to_std();

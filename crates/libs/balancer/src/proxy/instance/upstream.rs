@@ -113,8 +113,8 @@ impl Upstreams {
     }
 
     /// Returns a connection to the pool after its response, if it can be reused.
-    pub fn keep(&self, mut connection: Box<Http1>) {
-        if !connection.is_open() || self.dialer.limits.instance_idle_timeout.is_zero() {
+    pub fn keep(&self, connection: Box<Http1>) {
+        if !connection.is_reusable() || self.dialer.limits.instance_idle_timeout.is_zero() {
             return;
         }
         let kept = Idle {
@@ -178,7 +178,7 @@ impl Connection {
                 return Ok(response.map(|body| InstanceBody::Http2(body.into())));
             }
         };
-        if !connection.is_open() {
+        if !connection.is_open_for_task().await {
             return Err(SendError::NotSent);
         }
         match connection.send(request, interim).await {
