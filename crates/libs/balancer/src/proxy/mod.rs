@@ -6,6 +6,7 @@
 //! The proxy shuts down in two stages. `Shared::stop` closes the port, but lets open connections
 //! continue. `Shared::start_drain_timeout` then limits how long they may take to finish.
 
+mod batch;
 mod body;
 mod connection;
 mod encoding;
@@ -22,6 +23,7 @@ mod reply;
 pub mod router;
 mod rules;
 mod services;
+mod shared_stream;
 mod socket;
 mod tally;
 mod task;
@@ -287,6 +289,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         }
     };
     let worker = Rc::new(Worker::new(shared.clone(), TaskTracker::new()));
+    spawn_boxed(batch::send_batches());
     spawn_boxed(worker.clone().close_unused());
     spawn_boxed(worker.clone().evict_idle());
 

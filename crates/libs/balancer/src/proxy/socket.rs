@@ -17,7 +17,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
-use tribune_os::net::tcp::{Keepalive, Observer};
+use tribune_os::net::tcp::{Keepalive, Observer, try_send};
 use tribune_os::net::woken::PollWhenWoken;
 
 use super::lifetime::{Lifetime, LifetimeWatch, Stage};
@@ -323,7 +323,14 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.check_lifetime()?;
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        // Nearly every write succeeds at once, and then does not need the runtime.
+        let written = if !self.is_blocked
+            && let Some(result) = try_send(&self.stream, bytes).transpose()
+        {
+            Poll::Ready(result)
+        } else {
+            Pin::new(&mut self.stream).poll_write(context, bytes)
+        };
         self.after_write(written, context)
     }
 

@@ -185,7 +185,7 @@ fn has_huge_number(bytes: &[u8]) -> bool {
 async fn read_ourselves(bytes: &[u8]) -> Option<Message> {
     let mut reader = Reader::new(bytes, &Limits::default());
     let ignore_interim_response = |_: StatusCode, _: HeaderMap| ();
-    let ignore_wait = || ();
+    let ignore_wait = |_: &mut Context<'_>| ();
     let (head, ()) = reader
         .head(&mut Request::new(()), ignore_interim_response, ignore_wait)
         .await

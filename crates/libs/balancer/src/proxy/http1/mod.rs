@@ -1,8 +1,8 @@
 //! An HTTP/1.1 connection to an instance. The client's task drives it, so a request crosses no
 //! channel and needs no copy (ADR 15).
 //!
-//! The writer lives in a shared slot. Sending a request takes it out, and puts it back once the
-//! whole request is written, so an empty slot means that no other request can be sent. If the
+//! The writer lives in a shared slot. Sending a request takes it out, and puts it back once it has
+//! the whole request, so an empty slot means that no other request can be sent. If the
 //! instance responds before it has the whole body, a separate task finishes the upload.
 //!
 //! Invariant: a connection is reused only if both messages are complete and no byte follows them.
@@ -14,7 +14,6 @@ pub(super) mod framing;
 mod head;
 pub(super) mod names;
 mod reader;
-mod stream;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -33,9 +32,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_local};
 
 use self::reader::Reader;
-use self::stream::SharedStream;
 use self::writer::Writer;
 use super::connection::{Http1Link, Interim};
+use super::shared_stream::SharedStream;
 use super::socket::Probe;
 use super::tls::{InstanceStream, instance_probe};
 use super::tunnel;
@@ -46,9 +45,9 @@ pub struct Http1 {
     pub address: String,
     /// Monitors the socket, for example to learn that it has become too old for new requests.
     probe: Probe,
-    reader: Reader<SharedStream>,
+    reader: Reader<SharedStream<InstanceStream>>,
     /// The sending half of the connection, or `None` if no request can be sent now. `send` takes
-    /// the writer out, and puts it back once the whole request is written. It is gone for good
+    /// the writer out, and puts it back once it has the whole request. It is gone for good
     /// after a failed write, or once a client's half-close has been passed on to the instance.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
@@ -93,7 +92,10 @@ impl Http1 {
     /// Returns true if the last request has been written in full, and the connection's sending side
     /// is still open for another one.
     pub fn has_sent(&self) -> bool {
-        self.writer.borrow().is_some()
+        self.writer
+            .borrow()
+            .as_ref()
+            .is_some_and(Writer::is_delivered)
     }
 
     /// True if new requests should take another connection.
@@ -139,13 +141,21 @@ impl Http1 {
             ..
         } = self;
         let on_interim = |status, headers| interim.pass_on(status, headers);
-        let on_wait = || pass_half_close(client.as_deref(), writer_slot);
+        let on_wait =
+            |context: &mut Context<'_>| keep_writing(writer_slot, client.as_deref(), context);
         let has_no_body = request.body().is_end_stream();
         if has_no_body {
+            // A request that cannot be retried must not wait for the batch, because the instance
+            // might close the idle connection meanwhile.
+            let sent = if request.method().is_idempotent() {
+                writer.send_in_batch().await;
+                Ok(())
+            } else {
+                writer.flush().await
+            };
             // Read the response even if the write fails, because an instance that has stopped
             // reading may still have sent an error response.
-            let flushed = writer.flush().await;
-            if flushed.is_ok() {
+            if sent.is_ok() {
                 writer_slot.replace(Some(writer));
             }
             return reader.head(request, on_interim, on_wait).await;
@@ -207,7 +217,7 @@ impl Http1 {
         }
         let frame = self.reader.poll_frame(context);
         if frame.is_pending() {
-            pass_half_close(self.client.as_deref(), &self.writer);
+            keep_writing(&self.writer, self.client.as_deref(), context);
         }
         frame
     }
@@ -239,13 +249,22 @@ impl Http1 {
     }
 }
 
-/// Forwards a client's half-close to the instance. Dropping the `Writer` does that, because its
-/// `Drop` shuts the sending side down. Only the instance can decide whether such a client should
-/// still get a response.
-fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>) {
-    if client.is_some_and(Http1Link::has_half_closed) {
-        writer.take();
-    }
+/// Does what is left to do for a request while its response is awaited: sends the bytes that a
+/// batch could not send, and then forwards a client's half-close.
+///
+/// Dropping the `Writer` shuts the sending side down. Only the instance can decide whether a client
+/// that has done so should still get a response.
+fn keep_writing(
+    slot: &RefCell<Option<Writer>>,
+    client: Option<&Http1Link>,
+    context: &mut Context<'_>,
+) {
+    slot.borrow_mut()
+        .take_if(|writer| match writer.poll_delivered(context) {
+            Poll::Pending => false,
+            Poll::Ready(Ok(())) => client.is_some_and(Http1Link::has_half_closed),
+            Poll::Ready(Err(_)) => true,
+        });
 }
 
 impl Drop for Http1 {

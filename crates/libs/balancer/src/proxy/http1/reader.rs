@@ -83,9 +83,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         let read = unconstrained(poll_fn(|context| {
             Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
         }));
-        pin!(read)
-            .poll(context)
-            .is_pending()
+        pin!(read).poll(context).is_pending()
     }
 
     /// Waits for the head of the final response. Calls `pass_on` for each interim response, and
@@ -97,7 +95,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         &mut self,
         request: &mut Request<B>,
         pass_on: impl Fn(StatusCode, HeaderMap),
-        on_wait: impl Fn(),
+        on_wait: impl Fn(&mut Context<'_>),
     ) -> Result<Response<()>, Http1Error> {
         loop {
             // Read before parsing: `unread` is empty at first, and later holds at most a partial
@@ -105,7 +103,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
             let read_more = poll_fn(|context| {
                 let polled = self.poll_more(context);
                 if polled.is_pending() {
-                    on_wait();
+                    on_wait(context);
                 }
                 polled
             });

@@ -17,7 +17,7 @@ async fn describe(
     let mut text = format!(
         "{} ",
         reader
-            .head(&mut request, |_, _| (), || ())
+            .head(&mut request, |_, _| (), |_| ())
             .await?
             .status()
             .as_str()

@@ -16,15 +16,15 @@ use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 
 use super::Http1Error;
 use super::fields::{announced_trailers, put_chunk_size, put_field, put_last_chunk};
-use super::stream::SharedStream;
+use crate::proxy::shared_stream::SharedStream;
+use crate::proxy::tls::InstanceStream;
 use crate::proxy::upload::RequestBody;
 
 /// Body frames that have already arrived are combined into writes of at least this size.
 const WRITE_BYTES_MIN: usize = 8 << 10;
 
 pub struct Writer {
-    stream: SharedStream,
-    buffer: Vec<u8>,
+    stream: SharedStream<InstanceStream>,
     is_upgraded: bool,
 }
 
@@ -37,32 +37,32 @@ pub enum BodyFormat {
 }
 
 impl Writer {
-    pub fn new(stream: SharedStream) -> Writer {
+    pub fn new(stream: SharedStream<InstanceStream>) -> Writer {
         Writer {
             stream,
-            buffer: Vec::new(),
             is_upgraded: false,
         }
     }
 
     /// Hands the stream to an upgraded protocol, which becomes responsible for shutting it down.
-    pub fn upgrade(&mut self) -> &mut SharedStream {
+    pub fn upgrade(&mut self) -> &mut SharedStream<InstanceStream> {
         self.is_upgraded = true;
         &mut self.stream
     }
 
     /// Puts the head of a request in the buffer.
     pub fn begin(&mut self, request: &Request<RequestBody>) -> BodyFormat {
+        let output = &mut *self.stream.output();
         let method = request.method().as_str();
         let uri = request.uri();
-        self.put(method.as_bytes());
-        self.put(b" ");
-        self.put(uri.path().as_bytes());
+        output.extend_from_slice(method.as_bytes());
+        output.extend_from_slice(b" ");
+        output.extend_from_slice(uri.path().as_bytes());
         if let Some(query) = uri.query() {
-            self.put(b"?");
-            self.put(query.as_bytes());
+            output.extend_from_slice(b"?");
+            output.extend_from_slice(query.as_bytes());
         }
-        self.put(b" HTTP/1.1\r\n");
+        output.extend_from_slice(b" HTTP/1.1\r\n");
         // Some servers require a `Content-Length` for these methods, even if there is no body.
         let mut announces_body = matches!(
             *request.method(),
@@ -72,11 +72,11 @@ impl Writer {
             if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
                 announces_body = true;
             } else {
-                put_field(name, value.as_bytes(), &mut self.buffer);
+                put_field(name, value.as_bytes(), output);
             }
         }
         let Some(length) = request.body().size_hint().exact() else {
-            self.put(b"transfer-encoding: chunked\r\n\r\n");
+            output.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
             return BodyFormat::Chunked {
                 trailers: announced_trailers(request.headers()),
             };
@@ -84,9 +84,9 @@ impl Writer {
         if length > 0 || announces_body {
             let mut digits = itoa::Buffer::new();
             let length = digits.format(length).as_bytes();
-            put_field(&header::CONTENT_LENGTH, length, &mut self.buffer);
+            put_field(&header::CONTENT_LENGTH, length, output);
         }
-        self.put(b"\r\n");
+        output.extend_from_slice(b"\r\n");
         BodyFormat::Length(length)
     }
 
@@ -102,7 +102,7 @@ impl Writer {
     ) -> Result<(), Http1Error> {
         let mut received_trailers = HeaderMap::new();
         while !matches!(format, BodyFormat::Length(0)) {
-            if self.buffer.len() >= WRITE_BYTES_MIN {
+            if self.stream.output().len() >= WRITE_BYTES_MIN {
                 self.flush().await?;
             }
             let mut poll_frame =
@@ -127,7 +127,6 @@ impl Writer {
         }
         self.put_end(format, &received_trailers)?;
         self.flush().await?;
-        self.buffer.shrink_to(WRITE_BYTES_MIN);
         Ok(())
     }
 
@@ -136,25 +135,42 @@ impl Writer {
     /// # Errors
     /// Fails if the connection is broken.
     pub async fn flush(&mut self) -> io::Result<()> {
-        self.stream.write_all(&self.buffer).await?;
-        self.buffer.clear();
         self.stream.flush().await
     }
 
+    /// Leaves the buffered bytes to this thread's next batch of writes. Whenever the calling task
+    /// waits afterwards, it must call `poll_delivered`.
+    pub async fn send_in_batch(&self) {
+        self.stream.send_in_batch().await;
+    }
+
+    /// Sends what a batch could not send. A batch that succeeds does not wake the task.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken.
+    pub fn poll_delivered(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.poll_delivered(context)
+    }
+
+    pub fn is_delivered(&self) -> bool {
+        self.stream.is_delivered()
+    }
+
     fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {
+        let output = &mut *self.stream.output();
         match format {
             BodyFormat::Length(remaining) => {
                 *remaining = remaining
                     .checked_sub(data.len() as u64)
                     .ok_or(Http1Error::RequestBody)?;
-                self.put(data);
+                output.extend_from_slice(data);
             }
             // An empty chunk would end the body.
             BodyFormat::Chunked { .. } if data.is_empty() => {}
             BodyFormat::Chunked { .. } => {
-                put_chunk_size(data.len(), &mut self.buffer);
-                self.put(data);
-                self.put(b"\r\n");
+                put_chunk_size(data.len(), output);
+                output.extend_from_slice(data);
+                output.extend_from_slice(b"\r\n");
             }
         }
         Ok(())
@@ -170,21 +186,19 @@ impl Writer {
             BodyFormat::Length(0) => {}
             BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
             BodyFormat::Chunked { trailers } => {
-                put_last_chunk(received_trailers, &trailers, &mut self.buffer);
+                put_last_chunk(received_trailers, &trailers, &mut self.stream.output());
             }
         }
         Ok(())
     }
-
-    fn put(&mut self, bytes: &[u8]) {
-        self.buffer.extend_from_slice(bytes);
-    }
 }
 
 impl Drop for Writer {
-    /// Shuts the stream down, including TLS, as far as that is possible without waiting.
+    /// Discards unsent bytes, and shuts the stream down, including TLS, as far as that is possible
+    /// without waiting.
     fn drop(&mut self) {
         if !self.is_upgraded {
+            self.stream.output().clear();
             let mut context = Context::from_waker(Waker::noop());
             let _ = Pin::new(&mut self.stream).poll_shutdown(&mut context);
         }

@@ -14,12 +14,36 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::time::Duration;
 
+use rustix::io::Errno;
+use rustix::net::SendFlags;
 use socket2::{SockRef, TcpKeepalive};
 
 #[cfg(linux_forms)]
 use self::info::Gauge;
 #[cfg(not(linux_forms))]
 use self::queue::Gauge;
+
+/// Tries to send on a non-blocking socket. Returns how many bytes the system has accepted, or
+/// `None` if it has no room.
+///
+/// This bypasses the C library on Linux, where each `send` of a program with threads pays for a
+/// check whether its thread was cancelled.
+///
+/// # Errors
+/// If the connection is broken.
+#[inline]
+pub fn try_send(socket: &impl AsFd, bytes: &[u8]) -> io::Result<Option<usize>> {
+    // The standard library and tokio turn SIGPIPE off for their sockets on Apple's systems.
+    #[cfg(target_vendor = "apple")]
+    let flags = SendFlags::empty();
+    #[cfg(not(target_vendor = "apple"))]
+    let flags = SendFlags::NOSIGNAL;
+    match rustix::net::send(socket, bytes, flags) {
+        Ok(sent_bytes) => Ok(Some(sent_bytes)),
+        Err(Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
 
 /// Inspects a TCP socket without owning it. An observer is valid only while its socket is open.
 #[derive(Clone)]

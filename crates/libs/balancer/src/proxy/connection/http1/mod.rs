@@ -40,10 +40,6 @@ use crate::proxy::refusal::Refusal;
 use crate::proxy::socket::Probe;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
-use crate::rounds;
-
-/// Parts of a response body that have already arrived are combined into writes of this size.
-const WRITE_BYTES_MIN: usize = 8 << 10;
 
 struct Connection<'a> {
     worker: &'a Worker,
@@ -145,7 +141,7 @@ impl Connection<'_> {
                 (AfterResponse::NextRequest, _) => answered_at = None,
                 (AfterResponse::SwitchProtocols, Some(tunnel)) => {
                     // If the tunnel has already ended, this closes the socket.
-                    let _ = tunnel.send(self.transport.into_upgraded());
+                    let _ = tunnel.send(self.transport.upgrade().await?);
                     return Ok(());
                 }
                 _ => break,
@@ -189,9 +185,6 @@ impl Connection<'_> {
         if ends_connection || self.should_close() {
             recipient.keeps_alive = false;
         }
-        // Yield, so that this thread's tasks all read first and then all write, which makes better
-        // use of the CPU's caches.
-        rounds::before_write().await;
 
         let sending = self.send(response, recipient, &watchers);
         let Some(deadline) = deadline else {
@@ -243,8 +236,8 @@ impl Connection<'_> {
         } else {
             body.size_hint().exact()
         };
-        let output = self.transport.begin_response();
-        let (format, after_response) = response::put_head(&head, length, recipient, output);
+        let (format, after_response) =
+            response::put_head(&head, length, recipient, &mut self.transport.output());
         head.headers.clear();
         self.spare_headers = head.headers;
         self.reset_on_drop.is_armed = matches!(format, BodyFormat::UntilClose);
@@ -275,7 +268,7 @@ impl Connection<'_> {
             let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
-                    transport.flush_with(&[], &[]).await?;
+                    transport.flush().await?;
                     transport.wait_for(poll_frame).await?
                 }
             };
@@ -289,17 +282,12 @@ impl Connection<'_> {
                 }
             };
 
-            let suffix = format.put_prefix(data.len(), &mut transport.output)?;
-            let is_enough = transport.output.len() + data.len() >= WRITE_BYTES_MIN;
-            if is_enough || format.is_complete() {
-                transport.flush_with(&data, suffix).await?;
-            } else {
-                transport.output.extend_from_slice(&data);
-                transport.output.extend_from_slice(suffix);
-            }
+            let suffix = format.put_prefix(data.len(), &mut transport.output())?;
+            transport.write(&data).await?;
+            transport.output().extend_from_slice(suffix);
         }
-        format.put_end(trailers, &mut transport.output)?;
-        transport.flush_with(&[], &[]).await?;
+        format.put_end(trailers, &mut transport.output())?;
+        transport.end_response().await?;
         Ok(())
     }
 }

@@ -2,13 +2,13 @@
 //! socket. A request's body can therefore arrive while its response is sent, and a client that
 //! leaves is noticed.
 
+use std::cell::RefMut;
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::io;
+use std::task::{Context, Poll};
 
 use hyper::HeaderMap;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::half_close::HalfCloseTimer;
@@ -17,22 +17,18 @@ use super::input::SharedInput;
 use super::{ConnectionError, Upgraded};
 use crate::limits::Limits;
 use crate::proxy::connection::Http1Link;
+use crate::proxy::shared_stream::SharedStream;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::DISCARD_SILENCE_MAX;
-use crate::short_write::poll_write_parts;
 
-/// After a write, the output buffer keeps at most this much memory.
-const KEPT_OUTPUT_BYTES_MAX: usize = 16 << 10;
+/// Output is collected until there is this much of it, or until no more is ready.
+const WRITE_BYTES_MIN: usize = 8 << 10;
 const DISCARD_BUFFER_BYTES: usize = 8 << 10;
 
 pub struct Transport<'a> {
-    stream: ClientStream,
+    stream: SharedStream<ClientStream>,
     link: &'a Http1Link,
     input: &'a SharedInput,
-    /// The bytes that go out with the next write.
-    pub output: Vec<u8>,
-    /// True while the socket has not accepted all interim (1xx) responses.
-    is_sending_interim: bool,
     half_close: HalfCloseTimer,
 }
 
@@ -44,11 +40,9 @@ impl<'a> Transport<'a> {
         limits: &Limits,
     ) -> Transport<'a> {
         Transport {
-            stream,
+            stream: SharedStream::new(stream),
             link,
             input,
-            output: Vec::new(),
-            is_sending_interim: false,
             half_close: HalfCloseTimer::new(limits.half_close_timeout),
         }
     }
@@ -64,6 +58,7 @@ impl<'a> Transport<'a> {
         is_ending: impl Fn() -> bool,
     ) -> impl Future<Output = io::Result<Result<Option<RequestHead>, InvalidHead>>> {
         poll_fn(move |context| {
+            self.keep_delivering(context)?;
             loop {
                 let head = self.input.take_head(spare_headers);
                 if !matches!(head, Ok(None)) {
@@ -99,67 +94,101 @@ impl<'a> Transport<'a> {
     }
 
     fn attend_to_client(&mut self, context: &mut Context<'_>) -> Result<(), ConnectionError> {
-        if self.is_sending_interim || self.link.has_interim() {
-            self.is_sending_interim = self.poll_send_interim(context)?.is_pending();
+        self.keep_delivering(context)?;
+        // While the client does not read, interim responses stay in a queue that has a limit.
+        if self.link.has_interim() && !self.stream.is_blocked() {
+            self.link.move_interim_to(&mut self.stream.output());
+            let _is_sent = self.stream.poll_send(context, &mut &[][..])?;
+            self.half_close.restart();
         }
-        read_ahead(&mut self.stream, self.input, self.link, context)?;
+        self.read_ahead(context)?;
+
         // A half-close concerns only the client's last request, and only once its body is taken.
         let has_sent_everything = self.link.has_ended()
             && self.input.poll_end_of_body(context).is_ready()
             && !self.input.has_next_request();
-        if has_sent_everything && self.half_close.poll_expired(self.link, context).is_ready() {
+        let waits_for_instance = has_sent_everything && !self.stream.is_blocked();
+        if waits_for_instance && self.half_close.poll_expired(self.link, context).is_ready() {
             return Err(ConnectionError::ClientGone);
         }
         Ok(())
     }
 
-    /// Sends the interim responses that the request has queued. The link's queue, which has a
-    /// limit, is emptied only after the socket has accepted the previous ones.
-    #[cold]
-    fn poll_send_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        loop {
-            if self.output.is_empty() {
-                self.link.move_interim_to(&mut self.output);
-            }
-            if self.output.is_empty() {
-                return Pin::new(&mut self.stream).poll_flush(context);
-            }
-            let sent_bytes = ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))?;
-            self.output.drain(..check_progress(sent_bytes)?);
-            self.half_close.restart();
-        }
+    /// Continues to send an earlier response that its batch could not send in full.
+    fn keep_delivering(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let _is_sent = self.stream.poll_delivered(context)?;
+        Ok(())
     }
 
-    /// Returns the buffer to which the head of the final response must be appended. Any interim
-    /// responses that are still unsent come before it.
-    pub fn begin_response(&mut self) -> &mut Vec<u8> {
-        self.is_sending_interim = false;
+    /// Reads as much as has arrived and fits into the input, and tells the link about its end.
+    fn read_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        while let Poll::Ready(has_more) = self.input.poll_read(&mut self.stream, context)? {
+            if !has_more {
+                let is_news = !self.link.has_ended.replace(true);
+                if is_news {
+                    // Another poll lets the request see the flag.
+                    context.waker().wake_by_ref();
+                }
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the buffer to which the bytes of the final response are appended. Any interim
+    /// responses that are still unsent come before them.
+    pub fn output(&self) -> RefMut<'_, Vec<u8>> {
+        let mut output = self.stream.output();
         if self.link.has_interim() {
-            self.link.move_interim_to(&mut self.output);
+            self.link.move_interim_to(&mut output);
         }
-        &mut self.output
+        output
     }
 
-    /// Sends `output`, followed by `data` and `suffix`.
+    /// Appends `data` to the output, and sends the output if that is enough for a write.
     ///
     /// # Errors
     /// Fails if the connection is broken, or the client has read nothing for too long.
-    pub async fn flush_with(&mut self, data: &[u8], suffix: &[u8]) -> io::Result<()> {
-        if self.output.is_empty() && data.is_empty() {
-            return Ok(());
+    pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        if self.stream.output().len() + data.len() >= WRITE_BYTES_MIN {
+            return self.send(data).await;
         }
-        let mut parts = [&self.output, data, suffix].map(IoSlice::new);
-        let mut unsent = &mut parts[..];
+        self.stream.output().extend_from_slice(data);
+        Ok(())
+    }
+
+    /// Sends the output.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken, or the client has read nothing for too long.
+    pub async fn flush(&mut self) -> io::Result<()> {
+        self.send(&[]).await
+    }
+
+    /// Sends the output at the end of a response. A short output is left to the thread's next batch.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken, or the client has read nothing for too long.
+    pub async fn end_response(&mut self) -> io::Result<()> {
+        let output_bytes = self.stream.output().len();
+        match output_bytes {
+            0 => {}
+            ..WRITE_BYTES_MIN => self.stream.send_in_batch().await,
+            _ => self.flush().await?,
+        }
+        Ok(())
+    }
+
+    /// Sends the output, followed by `data`.
+    async fn send(&mut self, mut data: &[u8]) -> io::Result<()> {
         poll_fn(|context| {
-            let sent = poll_send(&mut self.stream, &mut unsent, context);
+            let sent = self.stream.poll_send(context, &mut data);
             if sent.is_pending() {
-                read_ahead(&mut self.stream, self.input, self.link, context)?;
+                self.read_ahead(context)?;
             }
             sent
         })
         .await?;
-        self.output.clear();
-        self.output.shrink_to(KEPT_OUTPUT_BYTES_MAX);
         self.half_close.restart();
         Ok(())
     }
@@ -170,15 +199,20 @@ impl<'a> Transport<'a> {
     /// Fails if the connection is broken.
     pub async fn await_end_of_body(&mut self) -> io::Result<()> {
         poll_fn(|context| {
-            read_ahead(&mut self.stream, self.input, self.link, context)?;
+            self.keep_delivering(context)?;
+            self.read_ahead(context)?;
             self.input.poll_end_of_body(context).map(Ok)
         })
         .await
     }
 
-    /// Gives the socket up after `101 Switching Protocols`.
-    pub fn into_upgraded(self) -> Upgraded {
-        Upgraded::new(self.stream, self.input.take_rest())
+    /// Gives the socket up once it has accepted `101 Switching Protocols`.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken.
+    pub async fn upgrade(&mut self) -> io::Result<Upgraded> {
+        self.flush().await?;
+        Ok(Upgraded::new(self.stream.clone(), self.input.take_rest()))
     }
 
     /// Shuts the sending side down, and calls `on_sent` once the kernel has sent all data.
@@ -195,10 +229,10 @@ impl<'a> Transport<'a> {
         on_sent: impl FnOnce(),
     ) -> io::Result<()> {
         let may_be_sending = self.input.has_lost_track() || self.input.has_next_request();
-        let (reading, mut writing) = split(&mut self.stream);
+        let reading = self.stream.clone();
         let shut_down = async {
             self.link.is_closing.set(true);
-            writing.shutdown().await?;
+            self.stream.shutdown().await?;
             self.link.is_closing.set(false);
             on_sent();
             Ok(())
@@ -212,46 +246,6 @@ impl<'a> Transport<'a> {
         };
         tokio::try_join!(shut_down, discard_input).map(drop)
     }
-}
-
-/// Reads as much as has arrived and fits into `input`, and tells `link` about the end of the input.
-fn read_ahead(
-    stream: &mut ClientStream,
-    input: &SharedInput,
-    link: &Http1Link,
-    context: &mut Context<'_>,
-) -> io::Result<()> {
-    while let Poll::Ready(has_more) = input.poll_read(stream, context)? {
-        if !has_more {
-            let is_news = !link.has_ended.replace(true);
-            if is_news {
-                // Another poll lets the request see the flag.
-                context.waker().wake_by_ref();
-            }
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Writes and flushes `unsent`, and advances it past the bytes that the socket has accepted.
-fn poll_send(
-    stream: &mut ClientStream,
-    unsent: &mut &mut [IoSlice<'_>],
-    context: &mut Context<'_>,
-) -> Poll<io::Result<()>> {
-    while !unsent.is_empty() {
-        let sent_bytes = ready!(poll_write_parts(stream, context, unsent))?;
-        IoSlice::advance_slices(unsent, check_progress(sent_bytes)?);
-    }
-    Pin::new(stream).poll_flush(context)
-}
-
-fn check_progress(sent_bytes: usize) -> io::Result<usize> {
-    if sent_bytes == 0 {
-        return Err(io::ErrorKind::WriteZero.into());
-    }
-    Ok(sent_bytes)
 }
 
 /// Reads and discards the input until it ends, fails or pauses for too long.

@@ -8,16 +8,17 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tribune_os::net::end_of_input::allow_missing_close_notify;
 
+use crate::proxy::shared_stream::SharedStream;
 use crate::proxy::tls::ClientStream;
 
 pub struct Upgraded {
-    stream: ClientStream,
+    stream: SharedStream<ClientStream>,
     /// The bytes that the client has sent after its request, and that were read before the switch.
     early_bytes: Bytes,
 }
 
 impl Upgraded {
-    pub(super) fn new(stream: ClientStream, early_bytes: Bytes) -> Upgraded {
+    pub(super) fn new(stream: SharedStream<ClientStream>, early_bytes: Bytes) -> Upgraded {
         Upgraded {
             stream,
             early_bytes,

@@ -1,0 +1,189 @@
+//! An HTTP/1 connection's stream with its output buffer, which the connection's reader, its writer
+//! and the thread's batch of writes share. All of them run on the same thread, so they need no lock.
+//!
+//! Invariant: bytes leave in the order in which they were added, whoever sends them.
+
+use std::cell::{RefCell, RefMut};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::batch;
+use crate::short_write::poll_write_parts;
+
+/// Once the output buffer is empty, it keeps at most this much memory.
+const KEPT_OUTPUT_BYTES_MAX: usize = 16 << 10;
+
+/// A handle to a connection, which closes when the last handle is dropped.
+pub struct SharedStream<S>(Rc<RefCell<Buffered<S>>>);
+
+struct Buffered<S> {
+    stream: S,
+    /// The bytes that go out before all others.
+    output: Vec<u8>,
+    delivery: Delivery,
+    /// The task that has most recently left its output to a batch.
+    task: Waker,
+}
+
+/// What has become of the output that was most recently meant to be sent.
+enum Delivery {
+    Sent,
+    InBatch,
+    /// The socket has not accepted everything, and wakes the task when it has room.
+    Blocked,
+    /// The write in a batch has failed, and the task does not know that yet.
+    Failed(io::Error),
+}
+
+impl<S: AsyncWrite + Unpin + 'static> SharedStream<S> {
+    pub fn new(stream: S) -> SharedStream<S> {
+        SharedStream(Rc::new(RefCell::new(Buffered {
+            stream,
+            output: Vec::new(),
+            delivery: Delivery::Sent,
+            task: Waker::noop().clone(),
+        })))
+    }
+
+    /// Returns the output buffer. Bytes that are appended to it go out with the next flush or batch.
+    pub fn output(&self) -> RefMut<'_, Vec<u8>> {
+        RefMut::map(self.0.borrow_mut(), |buffered| &mut buffered.output)
+    }
+
+    /// Sends the output with this thread's next batch. The future is ready at once. Its task is
+    /// woken only if the batch cannot send everything, and must then call `poll_delivered`.
+    pub fn send_in_batch(&self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            let mut buffered = self.0.borrow_mut();
+            buffered.task.clone_from(context.waker());
+            if matches!(buffered.delivery, Delivery::Sent) {
+                buffered.delivery = Delivery::InBatch;
+                batch::add(self.0.clone());
+            }
+            Poll::Ready(())
+        })
+    }
+
+    /// Continues to send the output that a batch could not send. Is ready once all of it is sent,
+    /// but does not wake the task for a batch that succeeds.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken.
+    #[inline]
+    pub fn poll_delivered(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffered = self.0.borrow_mut();
+        match buffered.delivery {
+            Delivery::Sent => Poll::Ready(Ok(())),
+            Delivery::InBatch => Poll::Pending,
+            Delivery::Blocked | Delivery::Failed(_) => buffered.poll_send(context, &mut &[][..]),
+        }
+    }
+
+    /// Returns true if all output so far has been sent.
+    pub fn is_delivered(&self) -> bool {
+        matches!(self.0.borrow().delivery, Delivery::Sent)
+    }
+
+    /// Returns true if output waits for the peer to read.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.0.borrow().delivery, Delivery::Blocked)
+    }
+
+    /// Sends the output and then `data`, without copying that into the buffer. `data` is advanced
+    /// past the bytes that have been sent.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken.
+    pub fn poll_send(&self, context: &mut Context<'_>, data: &mut &[u8]) -> Poll<io::Result<()>> {
+        self.0.borrow_mut().poll_send(context, data)
+    }
+}
+
+impl<S> Clone for SharedStream<S> {
+    fn clone(&self) -> SharedStream<S> {
+        SharedStream(self.0.clone())
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Buffered<S> {
+    fn poll_send(&mut self, context: &mut Context<'_>, data: &mut &[u8]) -> Poll<io::Result<()>> {
+        if let Delivery::Failed(error) = std::mem::replace(&mut self.delivery, Delivery::Blocked) {
+            return Poll::Ready(Err(error));
+        }
+        while !self.output.is_empty() || !data.is_empty() {
+            let written = if data.is_empty() {
+                Pin::new(&mut self.stream).poll_write(context, &self.output)
+            } else {
+                let parts = [&self.output, *data].map(IoSlice::new);
+                poll_write_parts(&mut self.stream, context, &parts)
+            };
+            let sent_bytes = ready!(written)?;
+            if sent_bytes == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            let bytes_of_output = sent_bytes.min(self.output.len());
+            self.output.drain(..bytes_of_output);
+            (_, *data) = data.split_at(sent_bytes - bytes_of_output);
+        }
+        self.output.shrink_to(KEPT_OUTPUT_BYTES_MAX);
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.delivery = Delivery::Sent;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> batch::Sender for RefCell<Buffered<S>> {
+    fn send_without_waiting(&self) {
+        let mut buffered = self.borrow_mut();
+        // The task may have sent the output itself in the meantime.
+        if !matches!(buffered.delivery, Delivery::InBatch) {
+            return;
+        }
+        let task = std::mem::replace(&mut buffered.task, Waker::noop().clone());
+        let sent = buffered.poll_send(&mut Context::from_waker(&task), &mut &[][..]);
+        if let Poll::Ready(Err(error)) = sent {
+            buffered.delivery = Delivery::Failed(error);
+            task.wake_by_ref();
+        }
+        buffered.task = task;
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for SharedStream<S> {
+    #[inline]
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.borrow_mut().stream).poll_read(context, buffer)
+    }
+}
+
+/// Each method first sends what is left in the output buffer.
+impl<S: AsyncWrite + Unpin> AsyncWrite for SharedStream<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut buffered = self.0.borrow_mut();
+        ready!(buffered.poll_send(context, &mut &[][..]))?;
+        Pin::new(&mut buffered.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.borrow_mut().poll_send(context, &mut &[][..])
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffered = self.0.borrow_mut();
+        ready!(buffered.poll_send(context, &mut &[][..]))?;
+        Pin::new(&mut buffered.stream).poll_shutdown(context)
+    }
+}
