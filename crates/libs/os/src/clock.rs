@@ -21,23 +21,6 @@ pub fn since_boot() -> Duration {
     read(BOOT_CLOCK)
 }
 
-/// A point in time that may lag by up to 10 ms, and is several times cheaper to get than `Instant`.
-/// It suits timestamps that every request sets, such as the start of a connection's idle time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CoarseInstant(Duration);
-
-impl CoarseInstant {
-    #[inline]
-    pub fn now() -> CoarseInstant {
-        CoarseInstant(read(COARSE_CLOCK))
-    }
-
-    #[inline]
-    pub fn elapsed(self) -> Duration {
-        CoarseInstant::now().0.saturating_sub(self.0)
-    }
-}
-
 /// Reads a clock through the C library. rustix would call the vDSO directly, which does not work
 /// under Valgrind because Valgrind unmaps it.
 #[inline]
@@ -62,11 +45,6 @@ pub(crate) fn read(clock: libc::clockid_t) -> Duration {
     )]
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
-
-#[cfg(linux_forms)]
-const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC_COARSE;
-#[cfg(not(linux_forms))]
-const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
 /// On Linux, Android and OpenBSD, `CLOCK_MONOTONIC` is not guaranteed to count suspended time.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "openbsd"))]

@@ -20,7 +20,6 @@ use hyper::Request;
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::HeaderMap;
 use tokio::time::{sleep, timeout};
-use tribune_os::clock::CoarseInstant;
 
 use super::connection::Http1Body;
 use super::head::headers::clean_trailers;
@@ -100,7 +99,7 @@ struct Upload {
     /// When the latest frame arrived from the client, or the current attempt started.
     last_progress_at: Cell<Instant>,
     /// When the client's connection was last active. It is shared with that connection.
-    connection_active_at: Rc<Cell<CoarseInstant>>,
+    connection_active_at: Rc<Cell<Instant>>,
     /// True if the instance is ready for more of the body, but the client has not sent any more.
     waits_for_client: Cell<bool>,
     /// The number of the latest delivery attempt, which alone may read more of the body.
@@ -119,11 +118,7 @@ pub type TrailerFilter = Box<dyn Fn(&mut HeaderMap)>;
 impl RequestBody {
     /// Wraps a client's body. `active_at` is updated whenever a frame arrives, so that the
     /// connection does not count as idle while an upload continues after its response.
-    pub fn new(
-        source: Source,
-        limits: &Limits,
-        active_at: &Rc<Cell<CoarseInstant>>,
-    ) -> RequestBody {
+    pub fn new(source: Source, limits: &Limits, active_at: &Rc<Cell<Instant>>) -> RequestBody {
         if source.is_end_stream() {
             return RequestBody::default();
         }
@@ -350,7 +345,7 @@ impl Upload {
 
         self.has_begun.set(true);
         self.last_progress_at.set(Instant::now());
-        self.connection_active_at.set(CoarseInstant::now());
+        self.connection_active_at.set(self.last_progress_at.get());
         // The upload is complete once all announced bytes have arrived, even if an HTTP/2 client
         // has yet to send its trailers or the end of its stream.
         if has_ended || source.bytes_left() == Some(0) {

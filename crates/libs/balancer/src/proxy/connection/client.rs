@@ -7,12 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::either::Either;
-use tribune_os::clock::CoarseInstant;
 
 use crate::LoadBalancer;
 use crate::limits::Limits;
@@ -58,7 +57,7 @@ pub struct Client {
     /// True once the connection has started its graceful shutdown.
     pub(super) is_ending: Cell<bool>,
     /// When the last request finished, or the last part of a request body arrived.
-    pub(super) last_at: Rc<Cell<CoarseInstant>>,
+    pub(super) last_at: Rc<Cell<Instant>>,
     /// Asks this connection to close if it is idle. The proxy does that when it has reached
     /// `max_connections`, to make room for new clients.
     eviction: Notify,
@@ -134,7 +133,7 @@ impl Client {
             _permit: permit,
             open_requests: Cell::new(0),
             is_ending: Cell::new(false),
-            last_at: Cell::new(CoarseInstant::now()).into(),
+            last_at: Cell::new(Instant::now()).into(),
             eviction: Notify::new(),
             cut: Notify::new(),
         }
@@ -229,6 +228,6 @@ impl Drop for ClientRequest {
     fn drop(&mut self) {
         let client = &self.0;
         client.open_requests.set(client.open_requests.get() - 1);
-        client.last_at.set(CoarseInstant::now());
+        client.last_at.set(Instant::now());
     }
 }

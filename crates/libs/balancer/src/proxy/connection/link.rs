@@ -3,7 +3,9 @@
 //! A request queues its interim (1xx) responses here, and asks for the socket if it switches
 //! protocols. The connection records here whether the client has closed its sending side.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 use hyper::{HeaderMap, StatusCode};
 use tokio::sync::oneshot;
@@ -27,6 +29,7 @@ pub struct Http1Link {
     pub(super) is_closing: Cell<bool>,
     /// The tunnel that waits for the client's socket.
     tunnel: Cell<Option<oneshot::Sender<Upgraded>>>,
+    connection_task: OnceCell<Waker>,
 }
 
 impl Http1Link {
@@ -70,6 +73,18 @@ impl Http1Link {
     /// Takes the sender for the socket, if the current request has asked for it.
     pub(super) fn take_socket_request(&self) -> Option<oneshot::Sender<Upgraded>> {
         self.tunnel.take()
+    }
+
+    /// Records that the calling task is the one that serves the connection's requests.
+    pub(super) async fn set_connection_task(&self) {
+        let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        self.connection_task.get_or_init(|| task);
+    }
+
+    pub(super) fn wake_connection(&self) {
+        if let Some(task) = self.connection_task.get() {
+            task.wake_by_ref();
+        }
     }
 
     pub(super) fn has_interim(&self) -> bool {

@@ -5,9 +5,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Instant;
 
 use hyper::{Request, Response};
-use tribune_os::clock::CoarseInstant;
 
 use super::dialer::Dialer;
 use super::errors::{ConnectError, SendError};
@@ -39,7 +39,7 @@ struct Upstream {
 /// An HTTP/1.1 connection that waits for its next request.
 struct Idle {
     connection: Box<Http1>,
-    since: CoarseInstant,
+    since: Instant,
 }
 
 /// A connection to an instance.
@@ -72,10 +72,11 @@ impl Upstreams {
         }
         // Prefer the most recently used connection. Skip any that is still uploading the body of
         // its previous request, which can outlast the response.
+        let now = Instant::now();
         let idle_timeout = self.dialer.limits.instance_idle_timeout;
         let position = idle.iter().rposition(|kept| {
             kept.connection.has_sent()
-                && kept.since.elapsed() < idle_timeout
+                && now < kept.since + idle_timeout
                 && !kept.connection.is_retired()
         })?;
         Some(Connection::Http1(idle.remove(position).connection))
@@ -118,7 +119,7 @@ impl Upstreams {
         }
         let kept = Idle {
             connection,
-            since: CoarseInstant::now(),
+            since: Instant::now(),
         };
         let mut by_address = self.by_address.borrow_mut();
         match by_address.get_mut(&kept.connection.address) {

@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use hyper::body::Body;
 use hyper::{HeaderMap, Response};
+use tokio::task::spawn_local;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::head::{InvalidHead, RequestHead};
 pub use self::input::Http1Body;
@@ -41,14 +43,14 @@ use crate::proxy::socket::Probe;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
 
-struct Connection<'a> {
-    worker: &'a Worker,
-    client: &'a Rc<Client>,
-    link: &'a Rc<Http1Link>,
-    input: &'a SharedInput,
+struct Connection {
+    worker: Rc<Worker>,
+    client: Rc<Client>,
+    link: Rc<Http1Link>,
+    input: SharedInput,
     /// This field comes before `transport`, so that it is dropped while the socket is still open.
-    reset_on_drop: ResetOnDrop<'a>,
-    transport: Transport<'a>,
+    reset_on_drop: ResetOnDrop,
+    transport: Transport,
     /// The emptied header map of the last response, whose memory the next request reuses.
     spare_headers: HeaderMap,
 }
@@ -72,8 +74,8 @@ enum ConnectionError {
 /// closes, only a reset tells the client that the body is incomplete.
 ///
 /// Source: RFC 9112, section 8.
-struct ResetOnDrop<'a> {
-    socket: &'a Probe,
+struct ResetOnDrop {
+    socket: Probe,
     is_armed: bool,
 }
 
@@ -84,28 +86,31 @@ pub async fn serve(
     stream: ClientStream,
     prefix: &[u8],
 ) -> Result<(), BoxError> {
-    let link = &Rc::<Http1Link>::default();
-    let input = &SharedInput::new(prefix, &client.limits);
+    let link = Rc::<Http1Link>::default();
+    let input = SharedInput::new(prefix, &client.limits);
     let connection = Connection {
-        worker,
-        client,
-        link,
-        input,
+        worker: worker.clone(),
+        client: client.clone(),
+        link: link.clone(),
+        input: input.clone(),
         reset_on_drop: ResetOnDrop {
-            socket: &client.probe,
+            socket: client.probe.clone(),
             is_armed: false,
         },
-        transport: Transport::new(stream, link, input, &client.limits),
+        transport: Transport::new(stream, link.clone(), input.clone(), &client.limits),
         spare_headers: HeaderMap::new(),
     };
+    // The requests get a task of their own, so that they need not poll the code that waits for the
+    // rare reasons to end the connection.
+    let requests = AbortOnDropHandle::new(spawn_local(connection.run()));
     let is_delivering = |_since_shutdown: Duration| link.is_closing.get();
     // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
     // request that it cannot retry. Instead, the next response has `Connection: close`.
     let never_retired = pending();
     let ended = until_end(
-        Box::pin(connection.run()),
-        // A graceful shutdown needs only `client.is_ending`, which `until_end` sets.
-        |_connection| (),
+        async { Ok::<_, BoxError>(requests.await??) },
+        // `until_end` also sets `client.is_ending`, which the woken task sees.
+        |_requests| link.wake_connection(),
         is_delivering,
         never_retired,
         worker,
@@ -114,11 +119,12 @@ pub async fn serve(
     .await;
     // Another task may still wait for the rest of a request's body.
     input.close();
-    Ok(ended?)
+    ended
 }
 
-impl Connection<'_> {
+impl Connection {
     async fn run(mut self) -> Result<(), ConnectionError> {
+        self.link.set_connection_task().await;
         let mut answered_at = None;
         loop {
             let is_ending = || self.client.is_ending.get();
@@ -157,8 +163,8 @@ impl Connection<'_> {
 
     /// Gets the response to one request, and sends it.
     async fn answer(&mut self, head: RequestHead) -> Result<AfterResponse, ConnectionError> {
-        let Connection { worker, client, .. } = *self;
-        let _open_request = ClientRequest::begin(client);
+        let open_request = ClientRequest::begin(&self.client);
+        let ClientRequest(client) = &open_request;
         let RequestHead {
             parts,
             framing,
@@ -176,8 +182,8 @@ impl Connection<'_> {
             ends_connection,
             ..
         } = {
-            let channel = InterimChannel::Http1(self.link);
-            let mut answering = pin!(worker.answer(parts, body, client, channel));
+            let channel = InterimChannel::Http1(&self.link);
+            let mut answering = pin!(self.worker.answer(parts, body, client, channel));
             self.transport
                 .wait_for(|context| answering.as_mut().poll(context))
                 .await?
@@ -217,7 +223,7 @@ impl Connection<'_> {
         let client = self.client.address;
         tracing::debug!(%client, reason = %invalid, "a client sent an invalid request");
         let refusal = Refusal::new(invalid.status(), invalid.to_string());
-        let _open_request = ClientRequest::begin(self.client);
+        let _open_request = ClientRequest::begin(&self.client);
         let response = Answer::of(refusal).response;
         self.send(response, Recipient::default(), &Watchers::default())
             .await
@@ -292,7 +298,7 @@ impl Connection<'_> {
     }
 }
 
-impl Drop for ResetOnDrop<'_> {
+impl Drop for ResetOnDrop {
     fn drop(&mut self) {
         if self.is_armed {
             self.socket.reset_on_close();

@@ -5,6 +5,7 @@
 use std::cell::RefMut;
 use std::future::poll_fn;
 use std::io;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use hyper::HeaderMap;
@@ -25,20 +26,20 @@ use crate::proxy::upload::DISCARD_SILENCE_MAX;
 const WRITE_BYTES_MIN: usize = 8 << 10;
 const DISCARD_BUFFER_BYTES: usize = 8 << 10;
 
-pub struct Transport<'a> {
+pub struct Transport {
     stream: SharedStream<ClientStream>,
-    link: &'a Http1Link,
-    input: &'a SharedInput,
+    link: Rc<Http1Link>,
+    input: SharedInput,
     half_close: HalfCloseTimer,
 }
 
-impl<'a> Transport<'a> {
+impl Transport {
     pub fn new(
         stream: ClientStream,
-        link: &'a Http1Link,
-        input: &'a SharedInput,
+        link: Rc<Http1Link>,
+        input: SharedInput,
         limits: &Limits,
-    ) -> Transport<'a> {
+    ) -> Transport {
         Transport {
             stream: SharedStream::new(stream),
             link,
@@ -108,7 +109,7 @@ impl<'a> Transport<'a> {
             && self.input.poll_end_of_body(context).is_ready()
             && !self.input.has_next_request();
         let waits_for_instance = has_sent_everything && !self.stream.is_blocked();
-        if waits_for_instance && self.half_close.poll_expired(self.link, context).is_ready() {
+        if waits_for_instance && self.half_close.poll_expired(&self.link, context).is_ready() {
             return Err(ConnectionError::ClientGone);
         }
         Ok(())
@@ -171,10 +172,10 @@ impl<'a> Transport<'a> {
     /// Fails if the connection is broken, or the client has read nothing for too long.
     pub async fn end_response(&mut self) -> io::Result<()> {
         let output_bytes = self.stream.output().len();
-        match output_bytes {
-            0 => {}
-            ..WRITE_BYTES_MIN => self.stream.send_in_batch().await,
-            _ => self.flush().await?,
+        if output_bytes >= WRITE_BYTES_MIN {
+            self.flush().await?;
+        } else if output_bytes > 0 {
+            self.stream.send_in_batch().await;
         }
         Ok(())
     }
