@@ -14,3 +14,4 @@ mod mux;
 mod params;
 mod pipe;
 mod reply;
+mod threads;

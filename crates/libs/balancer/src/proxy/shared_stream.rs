@@ -187,3 +187,66 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SharedStream<S> {
         Pin::new(&mut buffered.stream).poll_shutdown(context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
+    use tokio::task::spawn_local;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// Returns a stream that has left `message` to a batch, and its peer, which has room for four
+    /// bytes.
+    async fn with_batched(message: &[u8]) -> (SharedStream<DuplexStream>, DuplexStream) {
+        spawn_local(batch::send_batches());
+        let (stream, peer) = duplex(4);
+        let stream = SharedStream::new(stream);
+        stream.output().extend_from_slice(message);
+        stream.send_in_batch().await;
+        (stream, peer)
+    }
+
+    /// Waits for the delivery, which must not depend on the timer that limits the wait.
+    async fn delivered(stream: &SharedStream<DuplexStream>) -> io::Result<()> {
+        let time_max = Duration::from_secs(1);
+        let began = tokio::time::Instant::now();
+        let waiting = poll_fn(|context| stream.poll_delivered(context));
+        let result = timeout(time_max, waiting).await.unwrap();
+        assert!(began.elapsed() < time_max, "the task was not woken");
+        result
+    }
+
+    #[tokio::test(flavor = "local", start_paused = true)]
+    async fn the_task_sends_what_its_batch_could_not() {
+        let (stream, mut peer) = with_batched(b"too long").await;
+        let reading = spawn_local(async move {
+            let mut received = [0; 8];
+            peer.read_exact(&mut received).await.unwrap();
+            received
+        });
+        delivered(&stream).await.unwrap();
+        assert_eq!(&reading.await.unwrap(), b"too long");
+    }
+
+    #[tokio::test(flavor = "local", start_paused = true)]
+    async fn the_task_learns_that_its_batch_has_failed() {
+        let (stream, peer) = with_batched(b"lost").await;
+        drop(peer);
+        delivered(&stream).await.unwrap_err();
+    }
+
+    #[tokio::test(flavor = "local", start_paused = true)]
+    async fn a_direct_write_does_not_overtake_a_batch() {
+        let (stream, mut peer) = with_batched(b"ab").await;
+        let mut later = &b"c"[..];
+        let sending = poll_fn(|context| stream.poll_send(context, &mut later));
+        sending.await.unwrap();
+        drop(stream);
+        let mut received = Vec::new();
+        peer.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"abc");
+    }
+}

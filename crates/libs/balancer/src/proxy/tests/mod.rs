@@ -7,6 +7,7 @@ mod lifetimes;
 mod neighbours;
 mod pauses;
 mod peers;
+mod pipelines;
 mod retries;
 mod tallies;
 mod uploads;
