@@ -185,8 +185,7 @@ fn add_runtime_gauges(writer: &mut GaugeWriter<'_>) {
         writer.plain("runtime.alloc_bytes", resident);
         writer.plain("runtime.sys_bytes", reserved);
     }
-    let tasks = tokio::runtime::Handle::try_current()
-        .map_or(0, |handle| handle.metrics().num_alive_tasks());
+    let tasks = tribune_base::runtimes::task_count();
     writer.plain("runtime.num_goroutines", to_f64(tasks));
     writer.plain("runtime.heap_objects", 0.0);
     writer.plain("runtime.total_gc_pause_ns", 0.0);

@@ -8,6 +8,9 @@ use tribune_os::process::limits::open_files_max;
 /// The file descriptors that are reserved for the log, snapshots, DNS, probes and the listeners.
 const DESCRIPTORS_RESERVED: u64 = 256;
 
+/// The HTTP API gets at most one thread for this many file descriptors that the process may open.
+const DESCRIPTORS_PER_HTTP_THREAD: u64 = 512;
+
 /// Returns how many connections the agent can accept and still have file descriptors for the rest
 /// of its work, such as the log.
 pub fn connections_max() -> usize {
@@ -28,6 +31,17 @@ fn connections_within(descriptors: Option<u64>) -> usize {
     usize::try_from(for_connections)
         .unwrap_or(usize::MAX)
         .min(CONNECTIONS_MAX)
+}
+
+/// Returns how many threads may serve the HTTP API. Each takes four of the reserved descriptors, so
+/// a low limit on open files reduces the number.
+pub fn http_threads_max() -> usize {
+    http_threads_within(open_files_max())
+}
+
+fn http_threads_within(descriptors: Option<u64>) -> usize {
+    let threads = descriptors.map_or(u64::MAX, |count| count / DESCRIPTORS_PER_HTTP_THREAD);
+    usize::try_from(threads).unwrap_or(usize::MAX).max(1)
 }
 
 /// Returns how many health check probes may run at once. A low limit on open files reduces the
@@ -75,6 +89,13 @@ mod tests {
                 programs: 64
             }
         );
+    }
+
+    #[test]
+    fn few_files_allow_only_few_threads() {
+        assert_eq!(http_threads_within(Some(256)), 1);
+        assert_eq!(http_threads_within(Some(1024)), 2);
+        assert_eq!(http_threads_within(None), usize::MAX);
     }
 
     #[test]

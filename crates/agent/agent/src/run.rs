@@ -132,7 +132,7 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
         .enable_all()
         .build()?;
     let has_dns = !loaded.config.network.dns.is_empty();
-    let threads = Threads::start(has_dns)?;
+    let threads = Threads::start(runtime.handle(), has_dns)?;
     let mut handover = Takeover::find(&loaded.config).and_then(|takeover| takeover.handover());
     if let Some(files) = &mut handover {
         let _start_timeout_extender =

@@ -3,9 +3,12 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tribune_base::runtimes::count_tasks_of;
 use tribune_http_server::ConnectionThreads;
 use tribune_os::process::{Priority, lower_thread_priority};
+
+use crate::rlimit;
 
 /// Runtimes that live as long as the agent.
 #[derive(Debug)]
@@ -24,11 +27,11 @@ pub struct Threads {
 const LONG_WORK_THREADS_MIN: usize = 4;
 
 impl Threads {
-    /// Starts the threads.
+    /// Starts the threads. `main` is the runtime for all other work of the agent.
     ///
     /// # Errors
     /// If the system cannot start them.
-    pub fn start(has_dns: bool) -> io::Result<Threads> {
+    pub fn start(main: &Handle, has_dns: bool) -> io::Result<Threads> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let mut dns = None;
         if has_dns {
@@ -37,6 +40,7 @@ impl Threads {
                 .thread_name("dns")
                 .enable_all()
                 .build()?;
+            count_tasks_of(runtime.handle().clone());
             dns = Some(runtime);
         }
         let long_work = Builder::new_multi_thread()
@@ -45,8 +49,11 @@ impl Threads {
             .on_thread_start(|| lower_thread_priority(Priority::Low))
             .enable_all()
             .build()?;
+        count_tasks_of(long_work.handle().clone());
+        count_tasks_of(main.clone());
+        let http_threads = cores.min(rlimit::http_threads_max());
         Ok(Threads {
-            http: ConnectionThreads::start(cores)?,
+            http: ConnectionThreads::start(http_threads, main)?,
             dns,
             long_work,
         })

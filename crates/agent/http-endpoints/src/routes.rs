@@ -104,7 +104,7 @@ routes! {
     "/v1/dry-run/kv-undo/" Long [PUT: Named(&[Key], Write) => kv::history::try_undo],
     "/v1/dry-run/kv-push/" Long [PUT: Named(&[Key], Write) => kv::push::try_push],
     "/v1/dry-run/snapshot" Quick [PUT: Needs(Acl, Write) => operator::snapshot::dry_run],
-    "/v1/agent/kv/" Quick [GET: Named(&[Key], Read) => kv::node::keys],
+    "/v1/agent/kv/" Long [GET: Named(&[Key], Read) => kv::node::keys],
     "/v1/agent/sync" Quick [
         GET: Rows(Key) => kv::node::statuses,
         PUT: Named(&[Service, Node], Write) => kv::node::report
@@ -302,10 +302,10 @@ routes! {
         GET: Needs(Operator, Read) => internal::catalog_overview
     ],
     "/v1/internal/ui/exported-services" Quick [GET: Rows(Service) => internal::exported_services],
-    "/v1/internal/ui/gateway-services-nodes/" Quick [
+    "/v1/internal/ui/gateway-services-nodes/" Long [
         GET: OfPath(Service, Read) => mesh::gateway::summary
     ],
-    "/v1/internal/ui/gateway-intentions/" Quick [
+    "/v1/internal/ui/gateway-intentions/" Long [
         GET: OfPath(Service, Read) => mesh::gateway::intentions
     ],
     "/v1/internal/ui/service-topology/" Long [
@@ -368,13 +368,13 @@ routes! {
     "/v1/agent/self" Quick [GET: Needs(Agent, Read) => agent::self_],
     "/v1/agent/host" Quick [GET: Needs(Operator, Read) => agent::host],
     "/v1/agent/version" Quick [GET: Open => agent::version],
-    "/v1/agent/members" Quick [GET: Rows(Node) => agent::members],
+    "/v1/agent/members" Long [GET: Rows(Node) => agent::members],
     "/v1/agent/join/" Quick [PUT: Needs(Agent, Write) => agent::control::join],
     "/v1/agent/leave" Quick [PUT: Needs(Agent, Write) => agent::control::leave],
     "/v1/agent/reload" Quick [PUT: Needs(Agent, Write) => agent::control::reload],
     "/v1/agent/force-leave/" Quick [PUT: Needs(Operator, Write) => agent::control::force_leave],
     "/v1/agent/maintenance" Quick [PUT: Needs(Node, Write) => local::maintain_node],
-    "/v1/agent/metrics" Quick [GET: Needs(Agent, Read) => agent::metrics::read],
+    "/v1/agent/metrics" Long [GET: Needs(Agent, Read) => agent::metrics::read],
     "/v1/agent/metrics/stream" Quick [GET: Needs(Agent, Read) => agent::metrics::stream],
     "/v1/agent/monitor" Quick [GET: Needs(Agent, Read) => agent::monitor::stream],
     "/v1/agent/why/service/" Long [GET: OfPath(Service, Read) => agent::why_service::service],

@@ -1,9 +1,10 @@
 //! The threads that serve connections. Each has a runtime of its own, and keeps a connection until
 //! it closes.
 //!
-//! A runtime with work stealing would move a connection to another core for about every second
-//! request, and the connection's state and buffers would have to follow (ADR 33). Without it, a
-//! slow handler delays the other connections of its thread, so long work must run elsewhere.
+//! A runtime with work stealing would move a connection to another core on about half of its
+//! requests, and the connection's state and buffers would have to follow (ADR 33). Without work
+//! stealing, a slow handler delays the other connections of its thread. So long work must run
+//! elsewhere, and so do the tasks that a handler starts with `tribune_base::task::spawn`.
 
 use std::io;
 use std::sync::Arc;
@@ -11,9 +12,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tribune_base::runtimes::{count_tasks_of, send_background_tasks_to};
 
-/// Limits the threads on a large machine, because each takes memory. This many can answer about a
-/// million requests per second.
+/// Limits the threads on a large machine, because each takes memory. Sixteen threads can answer
+/// about a million requests per second.
 const THREADS_MAX: usize = 16;
 
 /// A set of threads for connections. They end when the last clone is dropped, and their tasks are
@@ -30,19 +32,20 @@ struct Threads {
 }
 
 impl ConnectionThreads {
-    /// Starts one thread for each of the machine's `cores`, up to a limit.
+    /// Starts `count` threads, up to a limit. Their background tasks run on `background`.
     ///
     /// # Errors
     /// If the system runs out of threads or file descriptors.
-    pub fn start(cores: usize) -> io::Result<ConnectionThreads> {
+    pub fn start(count: usize, background: &Handle) -> io::Result<ConnectionThreads> {
         let stop = CancellationToken::new();
         let mut threads = Threads {
             runtimes: Vec::new(),
             assigned_count: AtomicUsize::new(0),
             _stop: stop.clone().drop_guard(),
         };
-        for number in 0..cores.clamp(1, THREADS_MAX) {
-            threads.runtimes.push(start_thread(number, stop.clone())?);
+        for number in 0..count.clamp(1, THREADS_MAX) {
+            let runtime = start_thread(number, background.clone(), stop.clone())?;
+            threads.runtimes.push(runtime);
         }
         Ok(ConnectionThreads(Arc::new(threads)))
     }
@@ -57,10 +60,12 @@ impl ConnectionThreads {
 }
 
 /// Starts a thread that runs the tasks of a new runtime until `stop` is cancelled.
-fn start_thread(number: usize, stop: CancellationToken) -> io::Result<Handle> {
+fn start_thread(number: usize, background: Handle, stop: CancellationToken) -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
+    count_tasks_of(handle.clone());
     let run = move || {
+        send_background_tasks_to(background);
         runtime.block_on(stop.cancelled());
         // Do not wait for blocking tasks, such as a name lookup that gets no answer.
         runtime.shutdown_background();

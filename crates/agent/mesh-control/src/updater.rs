@@ -20,7 +20,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::service::NodeService;
-use tribune_base::task::{Task, boxed};
+use tribune_base::task::{Task, boxed, spawn};
 use tribune_cluster::ClusterError;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
@@ -154,7 +154,7 @@ pub fn of_registered(
         let (mut driver, updates) =
             admit(control, id.clone(), registration.clone(), request).await?;
         let watching = follow_registration(local, id, registration, driver.input_sender.clone());
-        driver.registration_task = Some(AbortOnDropHandle::new(tokio::spawn(boxed(watching))));
+        driver.registration_task = Some(AbortOnDropHandle::new(spawn(boxed(watching))));
         driver.spawn();
         Ok(updates)
     })
@@ -436,7 +436,7 @@ impl Driver {
     fn spawn(self) {
         let updates = self.updates.clone();
         let ending = self.control.ending.clone();
-        tokio::spawn(boxed(async move {
+        spawn(boxed(async move {
             tokio::select! {
                 () = self.run() => {}
                 () = updates.closed() => {}
@@ -504,7 +504,7 @@ impl Driver {
             subscription,
             inputs,
         );
-        AbortOnDropHandle::new(tokio::spawn(boxed(task)))
+        AbortOnDropHandle::new(spawn(boxed(task)))
     }
 
     /// Spawns a task that regularly refreshes the cached permissions of the proxy's ACL token,
@@ -512,7 +512,7 @@ impl Driver {
     fn spawn_permissions_renewal(&self) -> AbortOnDropHandle<()> {
         let control = self.control.clone();
         let caller = self.caller.clone();
-        AbortOnDropHandle::new(tokio::spawn(boxed(async move {
+        AbortOnDropHandle::new(spawn(boxed(async move {
             loop {
                 sleep(PERMISSIONS_RENEWAL_INTERVAL).await;
                 control.renew_permissions(&caller).await;

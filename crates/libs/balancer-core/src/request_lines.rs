@@ -32,13 +32,14 @@ enum ParserState {
     OtherProtocol,
 }
 
-/// Says which of Tribune's HTTP servers reads a client's connection: a proxy, or the agent's API.
-/// This decides which characters in URLs are percent-encoded before hyper parses them, and how the
-/// headers `Expect` and `Upgrade` are treated.
+/// Says what kind of HTTP server reads a client's connection: a proxy, or the agent's API. This
+/// decides which characters in URLs are percent-encoded before they are parsed, and how
+/// `RequestLines` treats the headers `Expect` and `Upgrade`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reader {
-    /// A proxy, which forwards requests to a service instance. Only the instance can decide whether
-    /// it wants a request's body, so hyper is kept from answering `Expect: 100-continue` itself.
+    /// A proxy, which forwards requests to a service instance. Tribune's own proxy needs only
+    /// `encode_head`. For a proxy on hyper's server, `RequestLines` also keeps hyper from answering
+    /// `Expect: 100-continue`, because only the instance can decide whether it wants the body.
     #[default]
     Proxy,
     /// The agent's HTTP API. It accepts more characters in URLs than a proxy does, such as `#`, so

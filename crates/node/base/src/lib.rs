@@ -12,6 +12,7 @@ pub mod file_stamp;
 pub mod listeners;
 pub mod manual;
 pub mod rlimit;
+pub mod runtimes;
 pub mod task;
 
 /// Why the agent cannot start, reload or keep running, as a message for its operator.

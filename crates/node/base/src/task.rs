@@ -15,6 +15,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
+use crate::runtimes;
+
 /// Work that can be spawned.
 pub type Task<T = ()> = BoxFuture<'static, T>;
 
@@ -22,9 +24,10 @@ pub fn boxed<T>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
     Box::pin(work)
 }
 
-/// Starts a task on the current runtime. The task keeps running if the handle is dropped.
+/// Starts a task on the current runtime, or on the one that this thread has chosen for its
+/// background tasks. The task keeps running if the handle is dropped.
 pub fn spawn(work: Task) -> JoinHandle<()> {
-    tokio::spawn(work)
+    runtimes::for_background_tasks().spawn(work)
 }
 
 /// Starts a thread with a name.

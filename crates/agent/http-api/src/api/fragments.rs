@@ -27,6 +27,10 @@ pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
 /// Callers apply this rule when they tell `list` whether to cache.
 pub const PIECES_MIN: usize = 32;
 
+/// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
+/// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
+pub const ROWS_QUICK_MAX: usize = 192;
+
 /// The memory that a cached list item needs in addition to its JSON: its entry in the cache's map,
 /// and the pointers to the catalog rows that it was encoded from.
 const FRAGMENT_OVERHEAD_BYTES: usize = 192;
@@ -44,7 +48,9 @@ pub enum Piece {
 }
 
 #[derive(Debug, Default)]
-pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
+pub struct Fragments(Mutex<FragmentCache>);
+
+type FragmentCache = Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>;
 
 /// The key under which the JSON of one list item is cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +94,7 @@ impl Fragments {
         should_cache: bool,
         has_room: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Bytes> {
+        let piece_count = pieces.len();
         let cached = self.find_all(&pieces, layout);
 
         let mut parts = Vec::new();
@@ -116,19 +123,23 @@ impl Fragments {
             }
         }
 
-        self.store(new_fragments, layout);
+        self.store(new_fragments, layout, piece_count);
         Some(join_items(parts, layout))
     }
 
     /// Returns the cached JSON of each item, or `None` for an item that must be encoded.
     fn find_all(&self, pieces: &[Piece], layout: Layout) -> Vec<Option<Bytes>> {
-        let mut cache = self.lock();
+        let Some(mut cache) = self.lock_for_list(pieces.len()) else {
+            return vec![None; pieces.len()];
+        };
         let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
         pieces.iter().map(find).collect()
     }
 
-    fn store(&self, fragments: Vec<Fragment>, layout: Layout) {
-        let mut cache = self.lock();
+    fn store(&self, fragments: Vec<Fragment>, layout: Layout, piece_count: usize) {
+        let Some(mut cache) = self.lock_for_list(piece_count) else {
+            return;
+        };
         for fragment in fragments {
             // `fragment` holds the cached JSON of one list item, and the catalog rows that it was
             // encoded from. It keeps those rows in memory even after the catalog has replaced them.
@@ -142,7 +153,17 @@ impl Fragments {
         self.lock().size()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>> {
+    /// Locks the cache for a list with this many items. A short list does without the cache rather
+    /// than wait, because a long one may hold the lock for many milliseconds.
+    fn lock_for_list(&self, piece_count: usize) -> Option<MutexGuard<'_, FragmentCache>> {
+        if piece_count <= ROWS_QUICK_MAX {
+            self.0.try_lock().ok()
+        } else {
+            Some(self.lock())
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, FragmentCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -288,6 +309,15 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_short_list_does_not_wait_for_the_cache() {
+        let fragments = Fragments::default();
+        let _held_by_long_list = fragments.lock();
+        let list = [instance("a", "1")];
+        let json = joined(&fragments, &list, Layout::Compact);
+        assert_eq!(json, whole(&list, Layout::Compact));
     }
 
     #[test]

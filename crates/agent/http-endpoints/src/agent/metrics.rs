@@ -43,18 +43,20 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // `slot.ended` is cancelled when this stream must end: either the agent is stopping, or it
     // needs room for a newer stream.
     let slot = api.lifecycle.open_stream(call.transfer.client);
-    let telemetry = api.monitoring.telemetry.clone();
-    let state = (telemetry.intervals(), telemetry, slot);
-    let summaries = stream::unfold(state, move |(mut intervals, telemetry, slot)| async move {
+    let state = (api.monitoring.telemetry.intervals(), api.clone(), slot);
+    let summaries = stream::unfold(state, move |(mut intervals, api, slot)| async move {
         tokio::select! {
             () = slot.ended.cancelled() => return None,
             next_interval = intervals.changed() => next_interval.ok()?,
         }
-        let mut json = to_json(&telemetry.summary(), layout);
+        // Some gauges count the whole catalog.
+        let telemetry = api.monitoring.telemetry.clone();
+        let summary = async move { to_json(&telemetry.summary(), layout) };
+        let mut json = api.long_work.run(summary).await.ok()?;
         if layout == Layout::Compact {
             json.push(b'\n');
         }
-        Some((Bytes::from(json), (intervals, telemetry, slot)))
+        Some((Bytes::from(json), (intervals, api, slot)))
     });
     let access_revoked = access::stream_denied(api, call.caller);
     Ok(Reply::streaming(

@@ -56,10 +56,6 @@ const NO_SLOT: usize = FORMS;
 /// The smallest step in which memory is reserved for a growing list.
 const RESERVED_BYTES_MIN: usize = 1 << 20;
 
-/// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
-/// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
-const ROWS_QUICK_MAX: usize = 192;
-
 /// During an outage, a client agent can answer from its own cache, or from the cache of an agent
 /// with `keeper = true`. This text is added to the "no leader" error if neither has the service.
 const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
@@ -506,7 +502,7 @@ impl List {
         self.pieces
             .iter()
             .flat_map(Piece::rows)
-            .nth(ROWS_QUICK_MAX)
+            .nth(fragments::ROWS_QUICK_MAX)
             .is_none()
     }
 

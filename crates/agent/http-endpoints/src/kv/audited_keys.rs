@@ -45,20 +45,17 @@ impl ChangedKeys {
 
     /// Adds the keys that a write has deleted or modified under the prefix to the request's line in
     /// the audit log. Call this once the write has completed.
-    pub async fn name(self, api: &Api) {
-        let Some(before) = &self.before else { return };
+    pub async fn name(mut self, api: &Api) {
+        let Some(before) = self.before.take() else {
+            return;
+        };
         let Some(after) = Box::pin(self.read_modify_indexes(api)).await else {
             return;
         };
-        for key in before.keys() {
-            if !after.contains_key(key) {
-                self.notes.name("delete key", &key.to_string());
-            }
-        }
-        for (key, index) in &after {
-            if before.get(key) != Some(index) {
-                self.notes.name("set key", &key.to_string());
-            }
+        let notes = self.notes.clone();
+        let comparing = async move { name_changes(&before, &after, &notes) };
+        if api.long_work.run(comparing).await.is_err() {
+            self.note_unknown_keys();
         }
     }
 
@@ -69,19 +66,36 @@ impl ChangedKeys {
             source: Source::Agent,
             ..Read::of(&self.caller)
         };
-        let Ok(rows) = api
-            .cluster
-            .read(query::kv_list(self.prefix.clone()), read)
-            .await
-        else {
-            let prefix = super::common::name_root(&format!("{:?}", self.prefix.to_string()));
-            self.notes.name("unknown keys under", &prefix);
-            return None;
+        let cluster = api.cluster.clone();
+        let query = query::kv_list(self.prefix.clone());
+        let reading = async move {
+            let rows = cluster.read(query, read).await.ok()?;
+            let indexes = rows.iter().map(|row| (row.key_owned(), row.modify_index));
+            Some(indexes.collect_map())
         };
-        Some(
-            rows.iter()
-                .map(|row| (row.key_owned(), row.modify_index))
-                .collect_map(),
-        )
+        let indexes = api.long_work.run(reading).await.ok().flatten();
+        if indexes.is_none() {
+            self.note_unknown_keys();
+        }
+        indexes
+    }
+
+    fn note_unknown_keys(&self) {
+        let prefix = super::common::name_root(&format!("{:?}", self.prefix.to_string()));
+        self.notes.name("unknown keys under", &prefix);
+    }
+}
+
+/// Adds the keys to `notes` whose modify indexes differ between `before` and `after`.
+fn name_changes(before: &BTreeMap<Key, Index>, after: &BTreeMap<Key, Index>, notes: &AuditNotes) {
+    for key in before.keys() {
+        if !after.contains_key(key) {
+            notes.name("delete key", &key.to_string());
+        }
+    }
+    for (key, index) in after {
+        if before.get(key) != Some(index) {
+            notes.name("set key", &key.to_string());
+        }
     }
 }

@@ -19,9 +19,7 @@ const TRACE_SAMPLES: u32 = 100;
 /// Returns a profile of the kernel function in which each thread waits, plus the number of async
 /// tasks.
 pub fn profile() -> io::Result<Profile> {
-    let tasks = tokio::runtime::Handle::current()
-        .metrics()
-        .num_alive_tasks();
+    let tasks = tribune_base::runtimes::task_count();
     // A pprof profile consists of call stacks, each with a count. To include the number of tokio
     // tasks, add a fake stack with a single frame, and use that number as its count.
     let mut samples = vec![(vec!["asynchronous tasks".into()], tasks as u64)];

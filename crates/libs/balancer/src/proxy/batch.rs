@@ -1,8 +1,8 @@
 //! Sends the short messages of a thread's tasks together, once those tasks have all had their turn.
 //!
 //! A write runs so much kernel code that it evicts the proxy's code from the processor's caches, so
-//! alternating between the two is slower (ADR 33). A task is not woken when its message has been
-//! sent, because it is by then waiting for its peer's next message.
+//! alternating between the two is slower (ADR 33). A successful send does not wake the message's
+//! task, which has nothing to do until its peer answers.
 //!
 //! Invariant: a message waits only for tasks that can run already, never for a timer or a peer.
 

@@ -537,7 +537,9 @@ impl WaitingClient<'_> {
         let closed = poll_fn(|_| {
             // A request that is still being routed may get its observer later.
             let is_watched = || self.exchange.get().is_some() || self.progress.awaits_counting();
-            if http1_connection.is_some_and(|connection| connection.has_ended()) && is_watched() {
+            if http1_connection.is_some_and(|connection| connection.has_client_closed())
+                && is_watched()
+            {
                 return Poll::Ready(());
             }
             Poll::Pending

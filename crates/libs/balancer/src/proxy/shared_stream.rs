@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
+use bytes::Buf as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::batch;
@@ -23,16 +24,16 @@ pub struct SharedStream<S>(Rc<RefCell<Buffered<S>>>);
 
 struct Buffered<S> {
     stream: S,
-    /// The bytes that go out before all others.
+    /// Unsent bytes. A direct write sends these first.
     output: Vec<u8>,
-    delivery: Delivery,
+    sending: Sending,
     /// The task that has most recently left its output to a batch.
     task: Waker,
 }
 
 /// What has become of the output that was most recently meant to be sent.
-enum Delivery {
-    Sent,
+enum Sending {
+    Done,
     InBatch,
     /// The socket has not accepted everything, and wakes the task when it has room.
     Blocked,
@@ -45,7 +46,7 @@ impl<S: AsyncWrite + Unpin + 'static> SharedStream<S> {
         SharedStream(Rc::new(RefCell::new(Buffered {
             stream,
             output: Vec::new(),
-            delivery: Delivery::Sent,
+            sending: Sending::Done,
             task: Waker::noop().clone(),
         })))
     }
@@ -55,14 +56,16 @@ impl<S: AsyncWrite + Unpin + 'static> SharedStream<S> {
         RefMut::map(self.0.borrow_mut(), |buffered| &mut buffered.output)
     }
 
-    /// Sends the output with this thread's next batch. The future is ready at once. Its task is
-    /// woken only if the batch cannot send everything, and must then call `poll_delivered`.
+    /// Sends the output with this thread's next batch. The calling task is woken only if the batch
+    /// cannot send everything, and must then call `poll_sent`.
+    ///
+    /// This never waits. It is a future only to get the task's waker.
     pub fn send_in_batch(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {
             let mut buffered = self.0.borrow_mut();
             buffered.task.clone_from(context.waker());
-            if matches!(buffered.delivery, Delivery::Sent) {
-                buffered.delivery = Delivery::InBatch;
+            if matches!(buffered.sending, Sending::Done) {
+                buffered.sending = Sending::InBatch;
                 batch::add(self.0.clone());
             }
             Poll::Ready(())
@@ -75,23 +78,31 @@ impl<S: AsyncWrite + Unpin + 'static> SharedStream<S> {
     /// # Errors
     /// Fails if the connection is broken.
     #[inline]
-    pub fn poll_delivered(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffered = self.0.borrow_mut();
-        match buffered.delivery {
-            Delivery::Sent => Poll::Ready(Ok(())),
-            Delivery::InBatch => Poll::Pending,
-            Delivery::Blocked | Delivery::Failed(_) => buffered.poll_send(context, &mut &[][..]),
+        match buffered.sending {
+            Sending::Done => Poll::Ready(Ok(())),
+            Sending::InBatch => Poll::Pending,
+            Sending::Blocked | Sending::Failed(_) => buffered.poll_send_output(context),
         }
     }
 
     /// Returns true if all output so far has been sent.
-    pub fn is_delivered(&self) -> bool {
-        matches!(self.0.borrow().delivery, Delivery::Sent)
+    pub fn is_sent(&self) -> bool {
+        matches!(self.0.borrow().sending, Sending::Done)
     }
 
     /// Returns true if output waits for the peer to read.
     pub fn is_blocked(&self) -> bool {
-        matches!(self.0.borrow().delivery, Delivery::Blocked)
+        matches!(self.0.borrow().sending, Sending::Blocked)
+    }
+
+    /// Sends the output now.
+    ///
+    /// # Errors
+    /// Fails if the connection is broken.
+    pub fn poll_send_output(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.borrow_mut().poll_send_output(context)
     }
 
     /// Sends the output and then `data`, without copying that into the buffer. `data` is advanced
@@ -111,8 +122,15 @@ impl<S> Clone for SharedStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Buffered<S> {
+    fn poll_send_output(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut no_data: &[u8] = &[];
+        self.poll_send(context, &mut no_data)
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>, data: &mut &[u8]) -> Poll<io::Result<()>> {
-        if let Delivery::Failed(error) = std::mem::replace(&mut self.delivery, Delivery::Blocked) {
+        // The state stays `Blocked` unless this call reaches its end.
+        let earlier = std::mem::replace(&mut self.sending, Sending::Blocked);
+        if let Sending::Failed(error) = earlier {
             return Poll::Ready(Err(error));
         }
         while !self.output.is_empty() || !data.is_empty() {
@@ -128,11 +146,11 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
             }
             let bytes_of_output = sent_bytes.min(self.output.len());
             self.output.drain(..bytes_of_output);
-            (_, *data) = data.split_at(sent_bytes - bytes_of_output);
+            data.advance(sent_bytes - bytes_of_output);
         }
         self.output.shrink_to(KEPT_OUTPUT_BYTES_MAX);
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
-        self.delivery = Delivery::Sent;
+        self.sending = Sending::Done;
         Poll::Ready(Ok(()))
     }
 }
@@ -141,13 +159,13 @@ impl<S: AsyncWrite + Unpin> batch::Sender for RefCell<Buffered<S>> {
     fn send_without_waiting(&self) {
         let mut buffered = self.borrow_mut();
         // The task may have sent the output itself in the meantime.
-        if !matches!(buffered.delivery, Delivery::InBatch) {
+        if !matches!(buffered.sending, Sending::InBatch) {
             return;
         }
         let task = std::mem::replace(&mut buffered.task, Waker::noop().clone());
-        let sent = buffered.poll_send(&mut Context::from_waker(&task), &mut &[][..]);
+        let sent = buffered.poll_send_output(&mut Context::from_waker(&task));
         if let Poll::Ready(Err(error)) = sent {
-            buffered.delivery = Delivery::Failed(error);
+            buffered.sending = Sending::Failed(error);
             task.wake_by_ref();
         }
         buffered.task = task;
@@ -173,17 +191,17 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SharedStream<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut buffered = self.0.borrow_mut();
-        ready!(buffered.poll_send(context, &mut &[][..]))?;
+        ready!(buffered.poll_send_output(context))?;
         Pin::new(&mut buffered.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.0.borrow_mut().poll_send(context, &mut &[][..])
+        self.0.borrow_mut().poll_send_output(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut buffered = self.0.borrow_mut();
-        ready!(buffered.poll_send(context, &mut &[][..]))?;
+        ready!(buffered.poll_send_output(context))?;
         Pin::new(&mut buffered.stream).poll_shutdown(context)
     }
 }
@@ -209,11 +227,11 @@ mod tests {
         (stream, peer)
     }
 
-    /// Waits for the delivery, which must not depend on the timer that limits the wait.
-    async fn delivered(stream: &SharedStream<DuplexStream>) -> io::Result<()> {
+    /// Waits until the output is sent, which must not depend on the timer that limits the wait.
+    async fn sent(stream: &SharedStream<DuplexStream>) -> io::Result<()> {
         let time_max = Duration::from_secs(1);
         let began = tokio::time::Instant::now();
-        let waiting = poll_fn(|context| stream.poll_delivered(context));
+        let waiting = poll_fn(|context| stream.poll_sent(context));
         let result = timeout(time_max, waiting).await.unwrap();
         assert!(began.elapsed() < time_max, "the task was not woken");
         result
@@ -227,7 +245,7 @@ mod tests {
             peer.read_exact(&mut received).await.unwrap();
             received
         });
-        delivered(&stream).await.unwrap();
+        sent(&stream).await.unwrap();
         assert_eq!(&reading.await.unwrap(), b"too long");
     }
 
@@ -235,7 +253,7 @@ mod tests {
     async fn the_task_learns_that_its_batch_has_failed() {
         let (stream, peer) = with_batched(b"lost").await;
         drop(peer);
-        delivered(&stream).await.unwrap_err();
+        sent(&stream).await.unwrap_err();
     }
 
     #[tokio::test(flavor = "local", start_paused = true)]

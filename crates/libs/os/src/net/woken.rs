@@ -1,7 +1,7 @@
 //! Polls a future only after that future has asked for it.
 //!
-//! A task polls all the futures that it waits for, whichever of them has woken it. So each request
-//! on a connection would poll the connection's timers again, although they rarely expire.
+//! A task polls all the futures that it waits for, no matter which one woke it. Without this
+//! wrapper, each request would poll its connection's timers again, although they rarely expire.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,7 +43,7 @@ impl<F: Future> PollWhenWoken<F> {
 
     #[cold]
     fn poll_future(&mut self) -> Poll<F::Output> {
-        // Unlike a store, a swap makes this poll see the effects of every wakeup that it clears.
+        // A swap also acquires, so the future sees what was written before each wakeup.
         self.relay.needs_poll.swap(false, Ordering::AcqRel);
         let waker = Waker::from(self.relay.clone());
         let polled = self.future.as_mut().poll(&mut Context::from_waker(&waker));

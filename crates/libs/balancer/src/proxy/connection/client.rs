@@ -61,8 +61,6 @@ pub struct Client {
     /// Asks this connection to close if it is idle. The proxy does that when it has reached
     /// `max_connections`, to make room for new clients.
     eviction: Notify,
-    /// Tells the connection to close immediately.
-    pub(super) cut: Notify,
 }
 
 /// The client connections of one thread.
@@ -135,7 +133,6 @@ impl Client {
             is_ending: Cell::new(false),
             last_at: Cell::new(Instant::now()).into(),
             eviction: Notify::new(),
-            cut: Notify::new(),
         }
     }
 
@@ -171,14 +168,6 @@ impl Client {
         match &self.handler {
             Some(handler) => handler.clone().revoked().await,
             None => std::future::pending().await,
-        }
-    }
-
-    /// Completes when the connection must close immediately.
-    pub(super) async fn until_cut(&self) {
-        tokio::select! {
-            () = self.revoked() => {}
-            () = self.cut.notified() => {}
         }
     }
 

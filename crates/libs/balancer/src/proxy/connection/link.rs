@@ -19,14 +19,14 @@ const INTERIM_BYTES_MAX: usize = 64 << 10;
 pub struct Http1Link {
     /// The encoded interim (1xx) responses that wait to be sent.
     interim: RefCell<Vec<u8>>,
-    /// True once the client has closed its sending side.
-    pub(super) has_ended: Cell<bool>,
-    /// True once the proxy should tell the backend that the client has closed its sending side.
-    /// Many servers drop a request when they see that. So this is set only after the backend has
+    /// True once the client has closed its sending side after the current request.
+    pub(super) has_client_closed: Cell<bool>,
+    /// True once the proxy should tell the instance that the client has closed its sending side.
+    /// Many servers drop a request when they see that. So this is set only after the instance has
     /// sent no response data for a short time.
-    pub(super) has_half_closed: Cell<bool>,
+    pub(super) should_forward_close: Cell<bool>,
     /// True while the closing connection waits for the kernel to send the rest of a response.
-    pub(super) is_closing: Cell<bool>,
+    pub(super) is_draining: Cell<bool>,
     /// The tunnel that waits for the client's socket.
     tunnel: Cell<Option<oneshot::Sender<Upgraded>>>,
     connection_task: OnceCell<Waker>,
@@ -51,15 +51,15 @@ impl Http1Link {
         }
     }
 
-    /// Returns true as soon as the client has closed its sending side.
-    pub fn has_ended(&self) -> bool {
-        self.has_ended.get()
+    /// Returns true if the client has closed its sending side after the current request.
+    pub fn has_client_closed(&self) -> bool {
+        self.has_client_closed.get()
     }
 
     /// Returns true if the client has closed its sending side, and the proxy has then had no
     /// response data to send to it for a while. The client may be gone, or may still be waiting.
-    pub fn has_half_closed(&self) -> bool {
-        self.has_half_closed.get()
+    pub fn should_forward_close(&self) -> bool {
+        self.should_forward_close.get()
     }
 
     /// Asks for the client's socket, which arrives once `101 Switching Protocols` has been sent.

@@ -124,7 +124,7 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     begin_shutdown(connection.as_mut());
     client.is_ending.set(true);
     let is_proxy_stopping = match reason {
-        Ending::Cut => return Ok(()),
+        Ending::Revoked => return Ok(()),
         Ending::Idle | Ending::Retired => false,
         Ending::Stopped => true,
     };
@@ -142,16 +142,15 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     };
     tokio::select! {
         result = connection => result,
-        () = client.until_cut() => Ok(()),
+        () = client.revoked() => Ok(()),
         () = grace_period => Ok(()),
     }
 }
 
 /// Why the proxy closes a client's connection.
 enum Ending {
-    /// The connection must close immediately, because the client's access has been withdrawn or a
-    /// response has missed its deadline.
-    Cut,
+    /// The connection must close immediately, because the client's access has been withdrawn.
+    Revoked,
     /// The connection has been idle for too long.
     Idle,
     /// The connection is near the end of its lifetime, so new requests should use another one.
@@ -160,12 +159,11 @@ enum Ending {
     Stopped,
 }
 
-/// Waits until the proxy should close a client's connection, and returns the reason: the connection
-/// must be cut off at once, it has been idle for too long, or the proxy is stopping.
+/// Waits until the proxy should close a client's connection, and returns the reason.
 async fn ending(worker: &Worker, client: &Client) -> Ending {
     let stop = &worker.shared.stop;
     tokio::select! {
-        () = client.until_cut() => Ending::Cut,
+        () = client.revoked() => Ending::Revoked,
         () = client.until_idle_timeout() => Ending::Idle,
         () = async { stop.cancelled().await; sleep(LAST_REQUEST_WAIT).await } => Ending::Stopped,
     }

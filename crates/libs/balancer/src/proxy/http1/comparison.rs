@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf, join, sink};
 
 use super::reader::Reader;
 use crate::limits::Limits;
-use crate::proxy::connection::http1::input::SharedInput;
+use crate::proxy::connection::http1::input::{Received, SharedInput};
 use crate::request_lines::{self, RequestLines};
 
 /// The part of a body that could be read, and whether that is the whole body.
@@ -222,7 +222,7 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
 /// Parses `bytes` as the proxy does, up to the first request that is invalid or ends the connection.
 async fn read_requests_ourselves(mut bytes: &[u8]) -> Vec<WholeRequest> {
     let input = SharedInput::new(&[], &Limits::default());
-    while let Ok(true) = poll_fn(|context| input.poll_read(&mut bytes, context)).await {}
+    while let Ok(Received::Bytes) = poll_fn(|context| input.poll_read(&mut bytes, context)).await {}
 
     let mut requests = Vec::new();
     while let Ok(Some(head)) = input.take_head(&mut HeaderMap::new()) {

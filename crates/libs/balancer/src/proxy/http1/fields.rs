@@ -41,13 +41,13 @@ pub fn parse_length(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
-    // The length must fit into an `i64`, because most programs would read a larger one as negative.
-    let mut length: i64 = 0;
+    let mut length: u64 = 0;
     for byte in digits {
         let digit = char::from(*byte).to_digit(10)?;
         length = length.checked_mul(10)?.checked_add(digit.into())?;
     }
-    Some(length.unsigned_abs())
+    // The length must fit into an `i64`, because most programs would read a larger one as negative.
+    i64::try_from(length).is_ok().then_some(length)
 }
 
 /// Returns the names that the header `Trailer` lists.

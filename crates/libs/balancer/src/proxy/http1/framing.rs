@@ -70,7 +70,7 @@ impl Framing {
                 Framing::UntilClose => {
                     return Ok(Some(Frame::data(unread.copy_to_bytes(unread.len()))));
                 }
-                Framing::Chunk(0) => match unread.first_chunk() {
+                Framing::Chunk(0) => match unread.first_chunk::<2>() {
                     None => break,
                     Some(b"\r\n") => {
                         unread.advance(2);
@@ -108,8 +108,8 @@ impl Framing {
 
 /// Takes the line with a chunk's size from `unread`, if the line is complete.
 ///
-/// Unlike httparse's own parser, this function rejects a line without a digit, rejects a line feed
-/// inside a chunk extension, and accepts any number of leading zeros.
+/// This wraps httparse's parser. In addition, it rejects a line without a digit, rejects a line
+/// feed inside a chunk extension, and accepts any number of leading zeros.
 fn take_chunk_size(
     unread: &mut (impl Buf + Deref<Target = [u8]>),
 ) -> Result<Option<u64>, Http1Error> {
@@ -127,6 +127,7 @@ fn take_chunk_size(
             Ok(Some(size))
         }
         Ok(Status::Partial) if !line.ends_with(b"\n") => Ok(None),
+        // A line that has ended while httparse wants more has a bare line feed.
         _ => Err(INVALID_CHUNK),
     }
 }

@@ -1,9 +1,10 @@
 //! An HTTP/1.1 connection to an instance. The client's task drives it, so a request crosses no
 //! channel and needs no copy (ADR 15).
 //!
-//! The writer lives in a shared slot. Sending a request takes it out, and puts it back once it has
-//! the whole request, so an empty slot means that no other request can be sent. If the
-//! instance responds before it has the whole body, a separate task finishes the upload.
+//! The writer lives in a shared slot. Sending a request takes it out, and puts it back once the
+//! whole request has been written or left to a batch. So an empty slot means that no other request
+//! can be sent. If the instance responds before it has the whole body, a separate task finishes the
+//! upload.
 //!
 //! Invariant: a connection is reused only if both messages are complete and no byte follows them.
 
@@ -46,9 +47,8 @@ pub struct Http1 {
     /// Monitors the socket, for example to learn that it has become too old for new requests.
     probe: Probe,
     reader: Reader<SharedStream<InstanceStream>>,
-    /// The sending half of the connection, or `None` if no request can be sent now. `send` takes
-    /// the writer out, and puts it back once it has the whole request. It is gone for good
-    /// after a failed write, or once a client's half-close has been passed on to the instance.
+    /// The sending half of the connection, or `None` if no request can be sent now. It is gone for
+    /// good after a failed write, or once a client's half-close has been passed on to the instance.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
@@ -91,11 +91,8 @@ impl Http1 {
 
     /// Returns true if the last request has been written in full, and the connection's sending side
     /// is still open for another one.
-    pub fn has_sent(&self) -> bool {
-        self.writer
-            .borrow()
-            .as_ref()
-            .is_some_and(Writer::is_delivered)
+    pub fn can_send_next(&self) -> bool {
+        self.writer.borrow().as_ref().is_some_and(Writer::is_sent)
     }
 
     /// True if new requests should take another connection.
@@ -145,9 +142,13 @@ impl Http1 {
             |context: &mut Context<'_>| keep_writing(writer_slot, client.as_deref(), context);
         let has_no_body = request.body().is_end_stream();
         if has_no_body {
-            // A request that cannot be retried must not wait for the batch, because the instance
-            // might close the idle connection meanwhile.
-            let sent = if request.method().is_idempotent() {
+            // Waiting for the batch gives the instance more time to close the idle connection, so
+            // only a request that can be retried takes that risk. A batch would also delay a
+            // half-close that must follow the request.
+            let must_close = client
+                .as_deref()
+                .is_some_and(Http1Link::should_forward_close);
+            let sent = if request.method().is_idempotent() && !must_close {
                 writer.send_in_batch().await;
                 Ok(())
             } else {
@@ -259,17 +260,21 @@ fn keep_writing(
     client: Option<&Http1Link>,
     context: &mut Context<'_>,
 ) {
-    slot.borrow_mut()
-        .take_if(|writer| match writer.poll_delivered(context) {
-            Poll::Pending => false,
-            Poll::Ready(Ok(())) => client.is_some_and(Http1Link::has_half_closed),
-            Poll::Ready(Err(_)) => true,
-        });
+    let mut slot = slot.borrow_mut();
+    let Some(writer) = &*slot else { return };
+    let should_shut_down = match writer.poll_sent(context) {
+        Poll::Pending => false,
+        Poll::Ready(Ok(())) => client.is_some_and(Http1Link::should_forward_close),
+        Poll::Ready(Err(_)) => true,
+    };
+    if should_shut_down {
+        *slot = None;
+    }
 }
 
 impl Drop for Http1 {
-    /// Aborts the upload of the request if the response is incomplete. An instance may send its
-    /// whole response before it has the request's body, and the upload's task then runs on.
+    /// Aborts the upload of the request if the response is incomplete. After a complete response
+    /// the upload may run on, because an instance can answer before it has the whole body.
     fn drop(&mut self) {
         let is_response_complete = self.bytes_left() == Some(0);
         if !is_response_complete {

@@ -64,13 +64,13 @@ impl Writer {
         }
         output.extend_from_slice(b" HTTP/1.1\r\n");
         // Some servers require a `Content-Length` for these methods, even if there is no body.
-        let mut announces_body = matches!(
+        let mut needs_length = matches!(
             *request.method(),
             Method::POST | Method::PUT | Method::PATCH
         );
         for (name, value) in request.headers() {
             if name == header::CONTENT_LENGTH || name == header::TRANSFER_ENCODING {
-                announces_body = true;
+                needs_length = true;
             } else {
                 put_field(name, value.as_bytes(), output);
             }
@@ -81,7 +81,7 @@ impl Writer {
                 trailers: announced_trailers(request.headers()),
             };
         };
-        if length > 0 || announces_body {
+        if length > 0 || needs_length {
             let mut digits = itoa::Buffer::new();
             let length = digits.format(length).as_bytes();
             put_field(&header::CONTENT_LENGTH, length, output);
@@ -139,7 +139,7 @@ impl Writer {
     }
 
     /// Leaves the buffered bytes to this thread's next batch of writes. Whenever the calling task
-    /// waits afterwards, it must call `poll_delivered`.
+    /// waits afterwards, it must call `poll_sent`.
     pub async fn send_in_batch(&self) {
         self.stream.send_in_batch().await;
     }
@@ -148,12 +148,12 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if the connection is broken.
-    pub fn poll_delivered(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream.poll_delivered(context)
+    pub fn poll_sent(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.poll_sent(context)
     }
 
-    pub fn is_delivered(&self) -> bool {
-        self.stream.is_delivered()
+    pub fn is_sent(&self) -> bool {
+        self.stream.is_sent()
     }
 
     fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {

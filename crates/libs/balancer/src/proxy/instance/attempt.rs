@@ -134,7 +134,7 @@ impl Attempt<'_> {
 
     fn has_client_half_closed(&self) -> bool {
         let client_connection = self.interim.link();
-        client_connection.is_some_and(|connection| connection.has_half_closed())
+        client_connection.is_some_and(|connection| connection.should_forward_close())
     }
 }
 

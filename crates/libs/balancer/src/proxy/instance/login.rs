@@ -68,7 +68,7 @@ impl Logins {
         // When a service has no healthy instance, the balancer keeps using the last known ones for
         // a limited time. Once that time has expired, they must get no more requests, not even over
         // this connection.
-        if !connection.has_sent() || selection.has_expired(now()) {
+        if !connection.can_send_next() || selection.has_expired(now()) {
             return None;
         }
         Some((target, connection))

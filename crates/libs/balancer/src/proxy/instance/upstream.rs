@@ -75,7 +75,7 @@ impl Upstreams {
         let now = Instant::now();
         let idle_timeout = self.dialer.limits.instance_idle_timeout;
         let position = idle.iter().rposition(|kept| {
-            kept.connection.has_sent()
+            kept.connection.can_send_next()
                 && now < kept.since + idle_timeout
                 && !kept.connection.is_retired()
         })?;

@@ -83,6 +83,52 @@ fn bytes_that_follow_an_upgrade_request_reach_the_instance_after_the_switch() {
 }
 
 #[test]
+fn an_upgrade_whose_client_leaves_before_the_switch_ends_at_the_instance_too() {
+    let (world, listener) = with_listener(quick());
+    let upgrade = "Connection: upgrade\r\nUpgrade: chat\r\n\r\n";
+    let request = format!("GET / HTTP/1.1\r\nHost: web\r\nContent-Length: 9\r\n{upgrade}");
+    let mut client = client_with(&world, &request);
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, &format!("HTTP/1.1 101 Go\r\n{upgrade}"));
+    assert_eq!(status(&mut client), "101");
+    drop(client);
+    // The proxy has only shut its sending side down while the tunnel still waits. Writes fail once
+    // the tunnel has ended, and has closed the socket.
+    let instance = instance.get_mut();
+    instance.set_write_timeout(Some(WAIT_TIME_MAX)).unwrap();
+    let error = std::io::copy(&mut std::io::repeat(0), instance).unwrap_err();
+    assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn a_half_close_also_follows_a_request_that_is_sent_late() {
+    let limits = Limits {
+        half_close_timeout: Duration::from_secs(3600),
+        dead_peer_timeout: Duration::from_secs(3600),
+        ..Limits::default()
+    };
+    let settings = LoadBalancer {
+        service: "web".to_owned(),
+        limits,
+        ..quick()
+    };
+    // The request waits for the service's first instances, until after the half-close is due.
+    let (proxy, mut services) = start(settings, &TlsConfigs::default());
+    let mut client = TcpStream::connect(proxy.address()).unwrap();
+    client.write_all(GET.as_bytes()).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    let after_delay = Duration::from_millis(1200);
+    client.set_read_timeout(Some(after_delay)).unwrap();
+    client.read(&mut [0]).unwrap_err();
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let web = services.try_recv().unwrap();
+    web.set(instances(&[listener.local_addr().unwrap()]));
+    let (mut instance, _) = next_request(&listener);
+    assert_eq!(instance.read(&mut [0]).unwrap(), 0);
+}
+
+#[test]
 fn an_invalid_request_is_refused_with_its_reason_after_the_earlier_responses() {
     let world = World::start(quick(), &[answers]);
     let invalid = "PUT / HTTP/1.1\r\nContent-Length: two\r\n\r\n";

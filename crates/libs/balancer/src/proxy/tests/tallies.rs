@@ -244,3 +244,24 @@ fn a_response_that_breaks_off_or_misses_its_deadline_is_one_failed_request() {
         assert_eq!(fault_of_request(&world), Some(expected));
     }
 }
+
+#[test]
+fn a_half_close_does_not_excuse_a_broken_response_to_an_earlier_request() {
+    use super::peers::{client_with, next_request, quick, send, status, with_listener};
+
+    let (world, listener) = with_listener(quick());
+    let mut client = client_with(&world, &"GET / HTTP/1.1\r\nHost: web\r\n\r\n".repeat(2));
+    client
+        .get_ref()
+        .shutdown(std::net::Shutdown::Write)
+        .unwrap();
+    let (mut instance, _) = next_request(&listener);
+    send(
+        &mut instance,
+        "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf",
+    );
+    assert_eq!(status(&mut client), "200");
+    drop(instance);
+    client.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!(next_traffic(&world).failed, 1);
+}

@@ -84,7 +84,7 @@ impl Observer {
 
     #[expect(
         unsafe_code,
-        reason = "hyper hides the socket of a connection that it has upgraded"
+        reason = "an observer must work while TLS, HTTP/2 or a tunnel owns the socket"
     )]
     fn socket(&self) -> BorrowedFd<'_> {
         // SAFETY: `self.fd` is open, because an `Observer` is only used while the socket that it

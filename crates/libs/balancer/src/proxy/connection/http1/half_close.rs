@@ -44,21 +44,21 @@ impl HalfCloseTimer {
             return Poll::Ready(());
         }
         let first_wait = HALF_CLOSE_DELAY.min(self.timeout / 2);
-        let wait = if link.has_half_closed() {
-            self.timeout - first_wait
-        } else {
-            first_wait
-        };
-        let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(wait)));
-        ready!(silence.as_mut().poll(context));
-        if link.has_half_closed() {
-            return Poll::Ready(());
+        if link.should_forward_close() {
+            let second_wait = self.timeout - first_wait;
+            return self.poll_silence(second_wait, context);
         }
 
-        link.has_half_closed.set(true);
+        ready!(self.poll_silence(first_wait, context));
+        link.should_forward_close.set(true);
         self.restart();
         // The next poll lets the request see the flag, and starts the second wait.
         context.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    fn poll_silence(&mut self, wait: Duration, context: &mut Context<'_>) -> Poll<()> {
+        let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(wait)));
+        silence.as_mut().poll(context)
     }
 }

@@ -94,7 +94,7 @@ pub fn parse(
     spare_headers: &mut HeaderMap,
     fields_max: usize,
 ) -> Result<Option<RequestHead>, InvalidHead> {
-    // Other servers accept some characters in URLs that `Uri` rejects, such as quotes.
+    // Percent-encode the characters that `Uri` rejects but other servers accept, such as quotes.
     let bytes = Reader::Proxy.encode_head(&bytes).map_or(bytes, Bytes::from);
     let mut space = FieldSpace::new();
     let mut parsed = httparse::Request::new(&mut []);
@@ -103,10 +103,12 @@ pub fn parse(
         &bytes,
         space.for_fields(fields_max),
     )?;
-    let (true, Some(method), Some(target)) = (status.is_complete(), parsed.method, parsed.path)
-    else {
+    if status.is_partial() {
         return Ok(None);
-    };
+    }
+    // A complete head always has these two.
+    let method = parsed.method.unwrap_or_default();
+    let target = parsed.path.unwrap_or_default();
     if target.len() > TARGET_BYTES_MAX {
         return Err(InvalidHead::TargetTooLong);
     }
@@ -128,8 +130,8 @@ pub fn parse(
         Some(true) if !is_http10 => Framing::ChunkSize,
         Some(_) => return Err(InvalidHead::Coding),
     };
-    // A proxy in front of this one may have believed the length, and expect the next request
-    // elsewhere. So the chunks count, and no further request is read.
+    // With both `Content-Length` and `Transfer-Encoding`, the chunks decide. A proxy in front of
+    // this one may have used the length instead, so no further request is read.
     let has_two_lengths = announced.is_chunked.is_some() && announced.length.is_some();
     if has_two_lengths {
         parts.headers.remove(CONTENT_LENGTH);
@@ -163,6 +165,7 @@ fn add_fields(
             let length = parse_length(field.value).ok_or(InvalidHead::Length)?;
             match announced.length.replace(length) {
                 None => {}
+                // Keep only the first of equal lengths.
                 Some(earlier) if earlier == length => continue,
                 Some(_) => return Err(InvalidHead::Length),
             }

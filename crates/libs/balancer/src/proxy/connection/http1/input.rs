@@ -39,8 +39,9 @@ struct Input {
     position: Position,
     /// How many bytes at the start of `unread` are known not to contain the end of a head.
     searched_bytes: usize,
-    /// The size of the next read, which adapts to how much the recent reads have returned.
-    next_read_bytes: usize,
+    /// The room that `unread` gets for the next read. It grows with large reads, until
+    /// `reset_buffer` is called.
+    reserve_bytes: usize,
     /// True once no more bytes will arrive.
     is_closed: bool,
     /// The task that waits for more of the current body.
@@ -58,6 +59,13 @@ enum Position {
     Body,
     /// A request was invalid, or its body was dropped before its end.
     Unknown,
+}
+
+/// The result of a read from the client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Received {
+    Bytes,
+    End,
 }
 
 /// The body of a request, which is taken from the input of its connection.
@@ -81,7 +89,7 @@ impl SharedInput {
             unread: prefix.into(),
             position: Position::Head,
             searched_bytes: 0,
-            next_read_bytes: READ_BYTES_MIN,
+            reserve_bytes: READ_BYTES_MIN,
             is_closed: false,
             body_task: None,
             connection_task: None,
@@ -90,8 +98,8 @@ impl SharedInput {
         })))
     }
 
-    /// Reads once from `stream`, and returns false at its end. If the input is full, this waits
-    /// until a part of the current body is taken.
+    /// Reads once from `stream`. If the input is full, this waits until a part of the current body
+    /// is taken.
     ///
     /// # Errors
     /// Fails if the connection is broken.
@@ -99,18 +107,18 @@ impl SharedInput {
         &self,
         stream: &mut (impl AsyncRead + Unpin),
         context: &mut Context<'_>,
-    ) -> Poll<io::Result<bool>> {
+    ) -> Poll<io::Result<Received>> {
         let input = &mut *self.0.borrow_mut();
         if input.is_closed {
-            return Poll::Ready(Ok(false));
+            return Poll::Ready(Ok(Received::End));
         }
         let room = input.bytes_max.saturating_sub(input.unread.len());
         if room == 0 {
             input.connection_task = Some(context.waker().clone());
             return Poll::Pending;
         }
-        if input.unread.capacity() - input.unread.len() < input.next_read_bytes / 2 {
-            input.unread.reserve(input.next_read_bytes);
+        if input.unread.capacity() - input.unread.len() < input.reserve_bytes / 2 {
+            input.unread.reserve(input.reserve_bytes);
         }
 
         let length_before = input.unread.len();
@@ -118,10 +126,14 @@ impl SharedInput {
         let read = ready!(pin!(stream.read_buf(&mut space)).poll(context));
         allow_missing_close_notify(read.map(drop))?;
         let count = input.unread.len() - length_before;
-        input.next_read_bytes = (2 * count).clamp(input.next_read_bytes, READ_BYTES_MAX);
+        input.reserve_bytes = (2 * count).clamp(input.reserve_bytes, READ_BYTES_MAX);
         input.is_closed = count == 0;
         wake(&mut input.body_task);
-        Poll::Ready(Ok(count > 0))
+        Poll::Ready(Ok(if input.is_closed {
+            Received::End
+        } else {
+            Received::Bytes
+        }))
     }
 
     /// Takes the head of the next request, if it is complete. The request's headers reuse the
@@ -172,8 +184,8 @@ impl SharedInput {
         self.0.borrow().position == Position::Unknown
     }
 
-    /// Returns true if a part of another request has arrived after the current one.
-    pub fn has_next_request(&self) -> bool {
+    /// Returns true if any part of a request has arrived whose head has not been taken yet.
+    pub fn has_next_request_begun(&self) -> bool {
         let input = self.0.borrow();
         input.position == Position::Head && empty_lines_bytes(&input.unread) < input.unread.len()
     }
@@ -207,7 +219,11 @@ impl Input {
             self.searched_bytes = 0;
             let bytes = self.unread.split_to(length).freeze();
             let head = head::parse(bytes, spare_headers, self.fields_max)?;
-            return head.ok_or(httparse::Error::NewLine.into()).map(Some);
+            // The empty line has arrived, so a head that is still incomplete is invalid.
+            return match head {
+                Some(head) => Ok(Some(head)),
+                None => Err(httparse::Error::NewLine.into()),
+            };
         }
 
         if self.unread.len() >= self.bytes_max {
@@ -216,6 +232,7 @@ impl Input {
         // The last two bytes may turn out to be the start of the empty line.
         self.searched_bytes = self.unread.len().saturating_sub(2);
         if self.unread.len() <= CHECKED_START_BYTES_MAX {
+            // Parse only to find an error early.
             let start = Bytes::copy_from_slice(&self.unread);
             head::parse(start, spare_headers, self.fields_max)?;
         }
@@ -225,8 +242,8 @@ impl Input {
     /// Makes the next request start at the beginning of a small buffer. That memory is most likely
     /// in the CPU's cache, and an idle connection does not keep the buffer of a large upload.
     fn reset_buffer(&mut self) {
-        if self.next_read_bytes > READ_BYTES_MIN {
-            self.next_read_bytes = READ_BYTES_MIN;
+        if self.reserve_bytes > READ_BYTES_MIN {
+            self.reserve_bytes = READ_BYTES_MIN;
             self.unread = BytesMut::new();
         }
         self.unread.reserve(READ_BYTES_MIN);
@@ -249,12 +266,14 @@ impl Http1Body {
             input.position = Position::Head;
         }
 
-        let is_too_long = input.unread.len() >= CHUNK_LINES_BYTES_MAX.min(input.bytes_max);
+        // If no frame can be taken, any unread bytes are an incomplete chunk line or trailers.
+        let is_line_too_long = input.unread.len() >= CHUNK_LINES_BYTES_MAX.min(input.bytes_max);
         let error = match taken {
-            Ok(frame) if frame.is_some() || is_complete => return Poll::Ready(frame.map(Ok)),
-            Ok(_) if is_too_long => BodyError::Invalid,
-            Ok(_) if input.is_closed => BodyError::Incomplete,
-            Ok(_) => {
+            Ok(Some(frame)) => return Poll::Ready(Some(Ok(frame))),
+            Ok(None) if is_complete => return Poll::Ready(None),
+            Ok(None) if is_line_too_long => BodyError::Invalid,
+            Ok(None) if input.is_closed => BodyError::Incomplete,
+            Ok(None) => {
                 input.body_task = Some(context.waker().clone());
                 return Poll::Pending;
             }
@@ -300,7 +319,7 @@ fn empty_lines_bytes(bytes: &[u8]) -> usize {
 }
 
 /// Returns the length of `bytes` up to and including their first empty line, which ends a head. The
-/// line before the empty one must not end within the first `searched_bytes`.
+/// search starts at `searched_bytes`, which must not be past the line feed before the empty line.
 fn head_length(bytes: &[u8], searched_bytes: usize) -> Option<usize> {
     let mut rest = bytes.get(searched_bytes..)?;
     loop {

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use hyper::body::Body;
 use hyper::{HeaderMap, Response};
+use tokio::task::coop::consume_budget;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -31,7 +32,7 @@ use self::head::{InvalidHead, RequestHead};
 pub use self::input::Http1Body;
 use self::input::SharedInput;
 use self::response::{AfterResponse, BodyFormat, Recipient};
-use self::transport::Transport;
+use self::transport::{Next, Transport};
 pub use self::upgraded::Upgraded;
 use super::client::ClientRequest;
 use super::{Client, Http1Link, InterimChannel, until_end};
@@ -48,7 +49,7 @@ struct Connection {
     client: Rc<Client>,
     link: Rc<Http1Link>,
     input: SharedInput,
-    /// This field comes before `transport`, so that it is dropped while the socket is still open.
+    /// Must be dropped before `transport`, which closes the socket.
     reset_on_drop: ResetOnDrop,
     transport: Transport,
     /// The emptied header map of the last response, whose memory the next request reuses.
@@ -70,8 +71,8 @@ enum ConnectionError {
     Overdue,
 }
 
-/// Makes a connection end with a TCP reset while it is armed. If a body ends when the connection
-/// closes, only a reset tells the client that the body is incomplete.
+/// Makes a connection end with a TCP reset while it is armed. If nothing but the close marks the
+/// end of a body, only a reset tells the client that the body is incomplete.
 ///
 /// Source: RFC 9112, section 8.
 struct ResetOnDrop {
@@ -100,10 +101,10 @@ pub async fn serve(
         transport: Transport::new(stream, link.clone(), input.clone(), &client.limits),
         spare_headers: HeaderMap::new(),
     };
-    // The requests get a task of their own, so that they need not poll the code that waits for the
-    // rare reasons to end the connection.
+    // In this task, each step of a request would pass through `until_end` and all its callers,
+    // which costs about 2 % of the CPU time.
     let requests = AbortOnDropHandle::new(spawn_local(connection.run()));
-    let is_delivering = |_since_shutdown: Duration| link.is_closing.get();
+    let is_delivering = |_since_shutdown: Duration| link.is_draining.get();
     // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
     // request that it cannot retry. Instead, the next response has `Connection: close`.
     let never_retired = pending();
@@ -117,34 +118,35 @@ pub async fn serve(
         client,
     )
     .await;
-    // Another task may still wait for the rest of a request's body.
+    // Other tasks may still wait for the rest of a request's body, or for the socket.
     input.close();
+    drop(link.take_socket_request());
     ended
 }
 
 impl Connection {
     async fn run(mut self) -> Result<(), ConnectionError> {
         self.link.set_connection_task().await;
-        let mut answered_at = None;
+        // Set while the last response was complete before the body of its request.
+        let mut answered_early_at = None;
         loop {
             let is_ending = || self.client.is_ending.get();
-            let next_head = self.transport.next_head(&mut self.spare_headers, is_ending);
-            let after_response = match next_head.await? {
-                Ok(Some(head)) => self.answer(head).await?,
-                Ok(None) => break,
-                Err(invalid) => Box::pin(self.refuse(invalid)).await?,
+            let next = self.transport.next_head(&mut self.spare_headers, is_ending);
+            let after_response = match next.await? {
+                Next::Request(head) => self.answer(head).await?,
+                Next::Invalid(invalid) => Box::pin(self.refuse(invalid)).await?,
+                Next::End => break,
             };
 
-            // A response may be complete before the body of its request is.
             if self.input.is_in_body() {
-                answered_at = Some(Instant::now());
+                answered_early_at = Some(Instant::now());
                 self.transport.await_end_of_body().await?;
             }
             if self.input.has_lost_track() {
                 break;
             }
             match (after_response, self.link.take_socket_request()) {
-                (AfterResponse::NextRequest, _) => answered_at = None,
+                (AfterResponse::NextRequest, _) => {}
                 (AfterResponse::SwitchProtocols, Some(tunnel)) => {
                     // If the tunnel has already ended, this closes the socket.
                     let _ = tunnel.send(self.transport.upgrade().await?);
@@ -152,19 +154,25 @@ impl Connection {
                 }
                 _ => break,
             }
+            answered_early_at = None;
+            // Requests that have already arrived might otherwise keep the thread to themselves.
+            consume_budget().await;
         }
 
-        let discard_until =
-            answered_at.unwrap_or_else(Instant::now) + self.client.limits.discard_timeout;
-        let on_sent = || self.reset_on_drop.is_armed = false;
-        Box::pin(self.transport.close(discard_until, on_sent)).await?;
+        // The discard timeout counts from the response, so it includes any wait for the body.
+        let answered_at = answered_early_at.unwrap_or_else(Instant::now);
+        let discard_until = answered_at + self.client.limits.discard_timeout;
+        // A body that ends with the connection is complete only once the kernel has sent it.
+        let disarm_reset = || self.reset_on_drop.is_armed = false;
+        Box::pin(self.transport.close(discard_until, disarm_reset)).await?;
         Ok(())
     }
 
     /// Gets the response to one request, and sends it.
     async fn answer(&mut self, head: RequestHead) -> Result<AfterResponse, ConnectionError> {
+        // The request counts as open until this guard is dropped.
         let open_request = ClientRequest::begin(&self.client);
-        let ClientRequest(client) = &open_request;
+        let client = &open_request.0;
         let RequestHead {
             parts,
             framing,
@@ -265,13 +273,14 @@ impl Connection {
                 let mut watched = WatchedBody {
                     body,
                     watchers,
-                    has_client_closed: self.link.has_ended(),
+                    has_client_closed: self.link.has_client_closed(),
                 };
                 Pin::new(&mut watched).poll_frame(context)
             };
             // Frames that are ready go out together. If none is ready, the client first gets the
             // data so far.
-            let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
+            let polled_once = poll_fn(|context| Poll::Ready(poll_frame(context))).await;
+            let frame = match polled_once {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
                     transport.flush().await?;
@@ -288,8 +297,8 @@ impl Connection {
                 }
             };
 
-            let suffix = format.put_prefix(data.len(), &mut transport.output())?;
-            transport.write(&data).await?;
+            let suffix = format.begin_data(data.len(), &mut transport.output())?;
+            transport.buffer_or_send(&data).await?;
             transport.output().extend_from_slice(suffix);
         }
         format.put_end(trailers, &mut transport.output())?;

@@ -55,19 +55,18 @@ pub fn put_head(
     put_status_line(head, recipient, output);
     let status_allows_body = !matches!(head.status.as_u16(), 100..200 | 204 | 304);
     let has_body = status_allows_body && !recipient.wants_only_head;
+    // The length is written below, except for `HEAD`, where only the instance may know it.
+    let keeps_length = recipient.wants_only_head && head.headers.contains_key(CONTENT_LENGTH);
     let mut has_date = false;
-    let mut has_length = false;
     let mut says_close = false;
     for (name, value) in &head.headers {
+        has_date |= name == DATE;
+        says_close |= name == CONNECTION && has_item(value.as_bytes(), "close");
         let is_sent = if name == CONTENT_LENGTH {
-            // The response to `HEAD` has the length of a body that the proxy never sees.
-            has_length = recipient.wants_only_head;
-            has_length
+            keeps_length
         } else if name == TRAILER {
             has_body && !recipient.is_http10
         } else {
-            has_date |= name == DATE;
-            says_close |= name == CONNECTION && has_item(value.as_bytes(), "close");
             name != TRANSFER_ENCODING
         };
         if is_sent {
@@ -75,24 +74,18 @@ pub fn put_head(
         }
     }
 
-    let format = match length {
-        Some(length) if has_body => {
+    let format = if has_body {
+        put_framing(&head.headers, length, recipient, output)
+    } else {
+        // The proxy's own response has a body even for `HEAD`, of which only the length is sent.
+        if recipient.wants_only_head
+            && status_allows_body
+            && !keeps_length
+            && let Some(length @ 1..) = length
+        {
             put_length(length, output);
-            BodyFormat::Length(length)
         }
-        None if has_body && recipient.is_http10 => BodyFormat::UntilClose,
-        None if has_body => {
-            put_field(&TRANSFER_ENCODING, b"chunked", output);
-            let mut trailers = announced_trailers(&head.headers);
-            trailers.retain(|_| recipient.accepts_trailers);
-            BodyFormat::Chunked { trailers }
-        }
-        // The proxy's own response to `HEAD` comes with its body, which is left out.
-        Some(length @ 1..) if status_allows_body && !has_length => {
-            put_length(length, output);
-            BodyFormat::Length(0)
-        }
-        _ => BodyFormat::Length(0),
+        BodyFormat::Length(0)
     };
 
     let ends_by_closing = matches!(format, BodyFormat::UntilClose);
@@ -134,6 +127,29 @@ fn put_status_line(head: &Parts, recipient: Recipient, output: &mut Vec<u8>) {
     output.extend_from_slice(b"\r\n");
 }
 
+/// Chooses the format of a body, and appends the header that announces it.
+fn put_framing(
+    headers: &HeaderMap,
+    length: Option<u64>,
+    recipient: Recipient,
+    output: &mut Vec<u8>,
+) -> BodyFormat {
+    if let Some(length) = length {
+        put_length(length, output);
+        return BodyFormat::Length(length);
+    }
+    if recipient.is_http10 {
+        return BodyFormat::UntilClose;
+    }
+    put_field(&TRANSFER_ENCODING, b"chunked", output);
+    let trailers = if recipient.accepts_trailers {
+        announced_trailers(headers)
+    } else {
+        Vec::new()
+    };
+    BodyFormat::Chunked { trailers }
+}
+
 fn put_length(length: u64, output: &mut Vec<u8>) {
     let mut digits = itoa::Buffer::new();
     put_field(&CONTENT_LENGTH, digits.format(length).as_bytes(), output);
@@ -145,12 +161,12 @@ impl BodyFormat {
         matches!(self, BodyFormat::Length(0))
     }
 
-    /// Appends what must come before `data_bytes` more bytes of the body, and returns what must
-    /// come after them.
+    /// Counts `data_bytes` more bytes of the body. Appends what must come before them, and returns
+    /// what must come after them.
     ///
     /// # Errors
     /// Fails if the body would be longer than announced.
-    pub(super) fn put_prefix(
+    pub(super) fn begin_data(
         &mut self,
         data_bytes: usize,
         output: &mut Vec<u8>,

@@ -6,6 +6,7 @@ use std::task::Waker;
 use hyper::StatusCode;
 use proptest::prelude::*;
 
+use super::input::Received;
 use super::*;
 use crate::limits::Limits;
 
@@ -19,7 +20,8 @@ fn read(bytes: &[u8], part_bytes: usize) -> String {
         if part.is_empty() {
             part = parts.next().unwrap_or_default();
         }
-        matches!(input.poll_read(&mut part, context), Poll::Ready(Ok(true)))
+        let read = input.poll_read(&mut part, context);
+        matches!(read, Poll::Ready(Ok(Received::Bytes)))
     };
 
     let mut text = String::new();
@@ -144,7 +146,7 @@ fn no_request_follows_a_body_that_was_dropped_before_its_end() {
     let input = SharedInput::new(&request, &Limits::default());
     let head = input.take_head(&mut HeaderMap::new()).unwrap().unwrap();
     drop(input.begin_body(head.framing));
-    assert!(input.has_lost_track() && !input.has_next_request());
+    assert!(input.has_lost_track() && !input.has_next_request_begun());
 }
 
 proptest! {
@@ -173,7 +175,7 @@ fn respond(request: &str, status: u16, headers: &[&str], length: Option<u64>) ->
     let mut output = Vec::new();
     let (mut format, after_response) = response::put_head(&head, length, recipient, &mut output);
     if !format.is_complete() {
-        let suffix = format.put_prefix(2, &mut output).unwrap();
+        let suffix = format.begin_data(2, &mut output).unwrap();
         output.extend([b"ab", suffix].concat());
     }
     let trailers = header_map(&["a: 1", "b: 2"]);
@@ -259,6 +261,6 @@ fn only_announced_trailers_reach_a_client_that_accepts_them() {
 #[test]
 fn a_body_of_the_wrong_length_is_an_error() {
     let output = &mut Vec::new();
-    assert!(BodyFormat::Length(1).put_prefix(2, output).is_err());
+    assert!(BodyFormat::Length(1).begin_data(2, output).is_err());
     assert!(BodyFormat::Length(1).put_end(None, output).is_err());
 }

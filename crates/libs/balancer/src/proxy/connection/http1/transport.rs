@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::half_close::HalfCloseTimer;
 use super::head::{InvalidHead, RequestHead};
-use super::input::SharedInput;
+use super::input::{Received, SharedInput};
 use super::{ConnectionError, Upgraded};
 use crate::limits::Limits;
 use crate::proxy::connection::Http1Link;
@@ -31,6 +31,14 @@ pub struct Transport {
     link: Rc<Http1Link>,
     input: SharedInput,
     half_close: HalfCloseTimer,
+}
+
+/// What a client sends after its previous request.
+pub enum Next {
+    Request(RequestHead),
+    Invalid(InvalidHead),
+    /// No more requests will come.
+    End,
 }
 
 impl Transport {
@@ -57,20 +65,22 @@ impl Transport {
         &mut self,
         spare_headers: &mut HeaderMap,
         is_ending: impl Fn() -> bool,
-    ) -> impl Future<Output = io::Result<Result<Option<RequestHead>, InvalidHead>>> {
+    ) -> impl Future<Output = io::Result<Next>> {
         poll_fn(move |context| {
-            self.keep_delivering(context)?;
+            self.keep_sending(context)?;
             loop {
-                let head = self.input.take_head(spare_headers);
-                if !matches!(head, Ok(None)) {
-                    return Poll::Ready(Ok(head));
+                match self.input.take_head(spare_headers) {
+                    Ok(Some(head)) => return Poll::Ready(Ok(Next::Request(head))),
+                    Err(invalid) => return Poll::Ready(Ok(Next::Invalid(invalid))),
+                    Ok(None) => {}
                 }
                 match self.input.poll_read(&mut self.stream, context)? {
-                    Poll::Ready(true) => {}
-                    Poll::Pending if !is_ending() || self.input.has_next_request() => {
-                        return Poll::Pending;
+                    Poll::Ready(Received::Bytes) => {}
+                    Poll::Ready(Received::End) => return Poll::Ready(Ok(Next::End)),
+                    Poll::Pending if is_ending() && !self.input.has_next_request_begun() => {
+                        return Poll::Ready(Ok(Next::End));
                     }
-                    Poll::Ready(false) | Poll::Pending => return Poll::Ready(Ok(Ok(None))),
+                    Poll::Pending => return Poll::Pending,
                 }
             }
         })
@@ -95,19 +105,19 @@ impl Transport {
     }
 
     fn attend_to_client(&mut self, context: &mut Context<'_>) -> Result<(), ConnectionError> {
-        self.keep_delivering(context)?;
+        self.keep_sending(context)?;
         // While the client does not read, interim responses stay in a queue that has a limit.
         if self.link.has_interim() && !self.stream.is_blocked() {
             self.link.move_interim_to(&mut self.stream.output());
-            let _is_sent = self.stream.poll_send(context, &mut &[][..])?;
+            let _is_sent = self.stream.poll_send_output(context)?;
             self.half_close.restart();
         }
         self.read_ahead(context)?;
 
-        // A half-close concerns only the client's last request, and only once its body is taken.
-        let has_sent_everything = self.link.has_ended()
-            && self.input.poll_end_of_body(context).is_ready()
-            && !self.input.has_next_request();
+        // The time after a half-close counts only once the request's body has been taken.
+        // `poll_end_of_body` also arranges a wakeup for that moment.
+        let has_sent_everything =
+            self.link.has_client_closed() && self.input.poll_end_of_body(context).is_ready();
         let waits_for_instance = has_sent_everything && !self.stream.is_blocked();
         if waits_for_instance && self.half_close.poll_expired(&self.link, context).is_ready() {
             return Err(ConnectionError::ClientGone);
@@ -116,22 +126,26 @@ impl Transport {
     }
 
     /// Continues to send an earlier response that its batch could not send in full.
-    fn keep_delivering(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        let _is_sent = self.stream.poll_delivered(context)?;
+    fn keep_sending(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let _is_sent = self.stream.poll_sent(context)?;
         Ok(())
     }
 
-    /// Reads as much as has arrived and fits into the input, and tells the link about its end.
+    /// Reads as much as has arrived and fits into the input. If the client has closed its sending
+    /// side after the current request, records that in the link.
     fn read_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        while let Poll::Ready(has_more) = self.input.poll_read(&mut self.stream, context)? {
-            if !has_more {
-                let is_news = !self.link.has_ended.replace(true);
-                if is_news {
-                    // Another poll lets the request see the flag.
-                    context.waker().wake_by_ref();
-                }
-                break;
+        loop {
+            match self.input.poll_read(&mut self.stream, context)? {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(Received::Bytes) => {}
+                Poll::Ready(Received::End) => break,
             }
+        }
+        let is_last_request = !self.input.has_next_request_begun();
+        let was_last_request = self.link.has_client_closed.replace(is_last_request);
+        if is_last_request && !was_last_request {
+            // Another poll lets the request see the flag.
+            context.waker().wake_by_ref();
         }
         Ok(())
     }
@@ -150,7 +164,7 @@ impl Transport {
     ///
     /// # Errors
     /// Fails if the connection is broken, or the client has read nothing for too long.
-    pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+    pub async fn buffer_or_send(&mut self, data: &[u8]) -> io::Result<()> {
         if self.stream.output().len() + data.len() >= WRITE_BYTES_MIN {
             return self.send(data).await;
         }
@@ -200,14 +214,14 @@ impl Transport {
     /// Fails if the connection is broken.
     pub async fn await_end_of_body(&mut self) -> io::Result<()> {
         poll_fn(|context| {
-            self.keep_delivering(context)?;
+            self.keep_sending(context)?;
             self.read_ahead(context)?;
             self.input.poll_end_of_body(context).map(Ok)
         })
         .await
     }
 
-    /// Gives the socket up once it has accepted `101 Switching Protocols`.
+    /// Sends the buffered `101 Switching Protocols`, and then hands the socket over.
     ///
     /// # Errors
     /// Fails if the connection is broken.
@@ -229,12 +243,12 @@ impl Transport {
         discard_until: Instant,
         on_sent: impl FnOnce(),
     ) -> io::Result<()> {
-        let may_be_sending = self.input.has_lost_track() || self.input.has_next_request();
+        let may_be_sending = self.input.has_lost_track() || self.input.has_next_request_begun();
         let reading = self.stream.clone();
         let shut_down = async {
-            self.link.is_closing.set(true);
+            self.link.is_draining.set(true);
             self.stream.shutdown().await?;
-            self.link.is_closing.set(false);
+            self.link.is_draining.set(false);
             on_sent();
             Ok(())
         };
