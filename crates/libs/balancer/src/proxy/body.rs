@@ -15,11 +15,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 use hyper::{Response, StatusCode, Version};
 
 use super::encoding::{BodyEncoder, EncodedBody};
-use super::head::headers::prepare_response;
+use super::head::headers::{add_upgrade, prepare_response};
 use super::http1::Http1Error;
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
@@ -302,7 +302,16 @@ pub(super) fn pass_on(
     mut answer: Response<InstanceBody>,
     lease: Lease,
 ) -> Result<Response<ResponseBody>, Refusal> {
+    // `Upgrade` applies to one connection, but a 426 response must name the protocol that it wants.
+    // Source: RFC 9110, section 15.5.22.
+    let required_protocol = match answer.status() {
+        StatusCode::UPGRADE_REQUIRED => answer.headers().get(UPGRADE).cloned(),
+        _ => None,
+    };
     prepare_response(answer.headers_mut())?;
+    if let Some(protocol) = required_protocol {
+        add_upgrade(answer.headers_mut(), protocol);
+    }
     // An HTTP/2 client would wait for the body that a `Content-Length` in a 204 response announces.
     // Source: RFC 9110, section 8.6.
     if answer.status() == StatusCode::NO_CONTENT {

@@ -268,9 +268,14 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
     if !connection_lists_upgrade || is_ignored_upgrade(protocol.as_bytes()) {
         return false;
     }
+    add_upgrade(headers, protocol);
+    true
+}
+
+/// Adds the two headers with which a message names another protocol for its connection.
+pub fn add_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(UPGRADE, protocol);
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    true
 }
 
 /// Returns true if a message uses a transfer coding that is not in `known`. The balancer cannot

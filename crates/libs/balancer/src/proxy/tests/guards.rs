@@ -190,3 +190,24 @@ async fn each_version_of_http_gets_only_the_lengths_that_it_allows() {
         assert!(!head.headers.contains_key("content-length") && trailers.is_empty());
     }
 }
+
+#[test]
+fn the_refusal_of_an_invalid_head_request_has_no_body() {
+    let world = World::start(LoadBalancer::default(), &[answers]);
+    let response = world.request("HEAD / HTTP/1.1\r\nHost: web\r\na b: c\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+    assert!(response.ends_with("\r\n\r\n"), "{response}");
+}
+
+#[test]
+fn a_client_learns_which_protocol_an_instance_requires() {
+    let requires_websocket: Behaviour = |_, stream| {
+        let mut stream = BufReader::new(stream);
+        read_head(&mut stream);
+        let head = "HTTP/1.1 426 No\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+        stream.get_mut().write_all(head.as_bytes()).unwrap();
+    };
+    let response = World::start(LoadBalancer::default(), &[requires_websocket]).get();
+    assert!(response.contains("upgrade: websocket\r\n"), "{response}");
+    assert!(response.contains("connection: upgrade\r\n"), "{response}");
+}

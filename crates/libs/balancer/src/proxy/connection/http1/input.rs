@@ -61,6 +61,14 @@ enum Position {
     Unknown,
 }
 
+/// A request that the proxy cannot read.
+#[derive(Debug)]
+pub struct InvalidRequest {
+    pub reason: InvalidHead,
+    /// True if its method is `HEAD`, so that the refusal must not have a body.
+    pub wants_only_head: bool,
+}
+
 /// The result of a read from the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Received {
@@ -145,13 +153,18 @@ impl SharedInput {
     pub fn take_head(
         &self,
         spare_headers: &mut HeaderMap,
-    ) -> Result<Option<RequestHead>, InvalidHead> {
+    ) -> Result<Option<RequestHead>, InvalidRequest> {
         let input = &mut *self.0.borrow_mut();
-        let head = input.take_head(spare_headers);
-        if head.is_err() {
+        // Some clients send an empty line after a body.
+        input.unread.advance(empty_lines_bytes(&input.unread));
+        let wants_only_head = input.unread.starts_with(b"HEAD ");
+        input.take_head(spare_headers).map_err(|reason| {
             input.position = Position::Unknown;
-        }
-        head
+            InvalidRequest {
+                reason,
+                wants_only_head,
+            }
+        })
     }
 
     /// Returns the body of the request whose head has just been taken, if it has one.
@@ -209,8 +222,6 @@ impl Input {
         &mut self,
         spare_headers: &mut HeaderMap,
     ) -> Result<Option<RequestHead>, InvalidHead> {
-        // Some clients send an empty line after a body.
-        self.unread.advance(empty_lines_bytes(&self.unread));
         if self.unread.is_empty() {
             self.reset_buffer();
             return Ok(None);

@@ -28,9 +28,9 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::head::{InvalidHead, RequestHead};
+use self::head::RequestHead;
 pub use self::input::Http1Body;
-use self::input::SharedInput;
+use self::input::{InvalidRequest, SharedInput};
 use self::response::{AfterResponse, BodyFormat, Recipient};
 use self::transport::{Next, Transport};
 pub use self::upgraded::Upgraded;
@@ -227,14 +227,18 @@ impl Connection {
     }
 
     /// Responds to bytes that are not a valid request.
-    async fn refuse(&mut self, invalid: InvalidHead) -> Result<AfterResponse, ConnectionError> {
+    async fn refuse(&mut self, invalid: InvalidRequest) -> Result<AfterResponse, ConnectionError> {
         let client = self.client.address;
-        tracing::debug!(%client, reason = %invalid, "a client sent an invalid request");
-        let refusal = Refusal::new(invalid.status(), invalid.to_string());
+        let reason = invalid.reason;
+        tracing::debug!(%client, %reason, "a client sent an invalid request");
+        let refusal = Refusal::new(reason.status(), reason.to_string());
         let _open_request = ClientRequest::begin(&self.client);
         let response = Answer::of(refusal).response;
-        self.send(response, Recipient::default(), &Watchers::default())
-            .await
+        let recipient = Recipient {
+            wants_only_head: invalid.wants_only_head,
+            ..Recipient::default()
+        };
+        self.send(response, recipient, &Watchers::default()).await
     }
 
     /// Sends a response, and reports the progress of its body to `watchers`.

@@ -30,7 +30,7 @@ fn read(bytes: &[u8], part_bytes: usize) -> String {
             Ok(Some(head)) => head,
             Ok(None) if read_more(context) => continue,
             Ok(None) => return text,
-            Err(invalid) => return text + invalid.status().as_str(),
+            Err(invalid) => return text + invalid.reason.status().as_str(),
         };
         text += &format!("{} {} [", head.parts.method, head.parts.uri);
         let mut body = input.begin_body(head.framing);

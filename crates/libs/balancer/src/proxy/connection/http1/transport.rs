@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::half_close::HalfCloseTimer;
-use super::head::{InvalidHead, RequestHead};
-use super::input::{Received, SharedInput};
+use super::head::RequestHead;
+use super::input::{InvalidRequest, Received, SharedInput};
 use super::{ConnectionError, Upgraded};
 use crate::limits::Limits;
 use crate::proxy::connection::Http1Link;
@@ -36,7 +36,7 @@ pub struct Transport {
 /// What a client sends after its previous request.
 pub enum Next {
     Request(RequestHead),
-    Invalid(InvalidHead),
+    Invalid(InvalidRequest),
     /// No more requests will come.
     End,
 }
