@@ -34,14 +34,14 @@ fn connections_within(descriptors: Option<u64>) -> usize {
 }
 
 /// Returns how many threads may serve the HTTP API. Each takes four of the reserved descriptors, so
-/// a low limit on open files reduces the number.
+/// a low limit on open files reduces the number, down to none.
 pub fn http_threads_max() -> usize {
     http_threads_within(open_files_max())
 }
 
 fn http_threads_within(descriptors: Option<u64>) -> usize {
     let threads = descriptors.map_or(u64::MAX, |count| count / DESCRIPTORS_PER_HTTP_THREAD);
-    usize::try_from(threads).unwrap_or(usize::MAX).max(1)
+    usize::try_from(threads).unwrap_or(usize::MAX)
 }
 
 /// Returns how many health check probes may run at once. A low limit on open files reduces the
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn few_files_allow_only_few_threads() {
-        assert_eq!(http_threads_within(Some(256)), 1);
+        assert_eq!(http_threads_within(Some(256)), 0);
         assert_eq!(http_threads_within(Some(1024)), 2);
         assert_eq!(http_threads_within(None), usize::MAX);
     }

@@ -32,7 +32,8 @@ struct Threads {
 }
 
 impl ConnectionThreads {
-    /// Starts `count` threads, up to a limit. Their background tasks run on `background`.
+    /// Starts `count` threads, up to a limit. Their background tasks run on `background`, which
+    /// also serves the connections if `count` is 0.
     ///
     /// # Errors
     /// If the system runs out of threads or file descriptors.
@@ -43,9 +44,12 @@ impl ConnectionThreads {
             assigned_count: AtomicUsize::new(0),
             _stop: stop.clone().drop_guard(),
         };
-        for number in 0..count.clamp(1, THREADS_MAX) {
+        for number in 0..count.min(THREADS_MAX) {
             let runtime = start_thread(number, background.clone(), stop.clone())?;
             threads.runtimes.push(runtime);
+        }
+        if threads.runtimes.is_empty() {
+            threads.runtimes.push(background.clone());
         }
         Ok(ConnectionThreads(Arc::new(threads)))
     }

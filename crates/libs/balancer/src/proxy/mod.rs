@@ -429,14 +429,18 @@ fn take_backlog(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr
     }
 }
 
-/// Waits for the next client, and retries after every error.
+/// Waits for the next client, and retries after every error. Only the first error is logged.
 async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
+    let mut has_warned = false;
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) if is_client_gone(&error) => {}
             Err(error) => {
-                tracing::warn!(%error, "a load balancer cannot accept clients; retrying");
+                if !has_warned {
+                    tracing::warn!(%error, "a load balancer cannot accept clients; retrying");
+                    has_warned = true;
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

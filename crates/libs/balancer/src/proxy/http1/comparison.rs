@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use hyper::body::{Body as _, Frame, Incoming};
-use hyper::header::CONTENT_LENGTH;
+use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode};
@@ -54,7 +54,14 @@ pub fn compare_response(bytes: &[u8]) {
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
     // Our parser accepts chunked bodies in HTTP/1.0, because some old servers really send them.
     let has_coding_in_http10 = has(b"HTTP/1.0") && has(b"transfer-encoding");
+    // hyper ignores a list of codings with a byte that is not ASCII, while our parser reads its
+    // last item. The proxy then refuses the response because of the unknown coding.
+    let has_unreadable_coding = |headers: &HeaderMap| {
+        let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+        codings.any(|coding| coding.to_str().is_err())
+    };
     match (&ours, &hypers) {
+        (Some((_, headers, _)), _) if has_unreadable_coding(headers) => {}
         (Some((status, headers, body)), Some((their_status, their_headers, their_body))) => {
             assert_eq!(
                 (status, fields(headers)),
@@ -113,11 +120,13 @@ pub fn compare_requests(bytes: &[u8]) {
         ours.len() <= hypers.len() || has_encoded_character,
         "only we read the last of {ours:?}"
     );
+    // hyper overlooks `close` in a `Connection` header with a byte that is not ASCII.
+    let may_close_unnoticed = !bytes.is_ascii() && contains_ignore_case(bytes, b"close");
     // Only our parser validates a `Content-Length` that comes after `Transfer-Encoding`.
     let has_two_lengths = contains_ignore_case(bytes, b"content-length")
         && contains_ignore_case(bytes, b"transfer-encoding");
     assert!(
-        hypers.len() <= ours.len() || has_two_lengths,
+        hypers.len() <= ours.len() || has_two_lengths || may_close_unnoticed,
         "only hyper reads the last of {hypers:?}"
     );
 }

@@ -217,10 +217,18 @@ impl From<SendError> for AttemptError {
         AttemptError {
             cause,
             result: blame,
-            reason: reason.to_string(),
+            reason: without_link(&reason.to_string()).to_owned(),
             kind,
         }
     }
+}
+
+/// Removes the link to its own manual that rustls appends to some errors, because clients and
+/// operators see this text.
+fn without_link(error: &str) -> &str {
+    error
+        .split_once(": https://")
+        .map_or(error, |(text, _)| text)
 }
 
 impl Cause {
@@ -266,4 +274,15 @@ impl Cause {
 /// Returns true if processing a request twice has the same effect as processing it once.
 fn is_idempotent(request: &Request<RequestBody>) -> bool {
     request.method().is_idempotent()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_has_no_link_to_the_manual_of_a_library() {
+        let error = SendError::Broken("no close_notify: https://example.org/manual#eof".into());
+        assert_eq!(AttemptError::from(error).reason, "no close_notify");
+    }
 }

@@ -6,6 +6,8 @@ use super::peers::*;
 use super::*;
 
 const GET: &str = "GET / HTTP/1.1\r\nHost: web\r\n\r\n";
+/// A little longer than the proxy waits before it passes a half-close on.
+const AFTER_HALF_CLOSE_DELAY: Duration = Duration::from_millis(1200);
 
 #[test]
 fn an_instance_learns_of_a_client_that_leaves_after_an_empty_line() {
@@ -20,17 +22,36 @@ fn an_instance_learns_of_a_client_that_leaves_after_an_empty_line() {
 }
 
 #[test]
-fn a_half_close_concerns_only_the_last_request() {
-    let (world, listener) = with_listener(with_limits(Limits {
-        half_close_timeout: Duration::ZERO,
-        ..Limits::default()
-    }));
+fn a_half_close_is_passed_on_only_after_the_last_request() {
+    let (world, listener) = with_listener(quick());
     let mut client = client_with(&world, &GET.repeat(2));
     client.get_ref().shutdown(Shutdown::Write).unwrap();
     let (mut instance, _) = next_request(&listener);
+    let set_wait = |instance: &BufReader<TcpStream>, wait| {
+        instance.get_ref().set_read_timeout(Some(wait)).unwrap();
+    };
+    set_wait(&instance, AFTER_HALF_CLOSE_DELAY);
+    instance.read(&mut [0]).unwrap_err();
     send(&mut instance, "HTTP/1.1 204 No Content\r\n\r\n");
     assert_eq!(status(&mut client), "204");
-    assert_eq!(read_head(&mut client), None);
+
+    set_wait(&instance, WAIT_TIME_MAX);
+    read_head(&mut instance).unwrap();
+    assert_eq!(instance.read(&mut [0]).unwrap(), 0);
+}
+
+#[test]
+fn a_silent_response_ends_if_its_client_leaves_after_another_request() {
+    let (world, listener) = with_listener(with_limits(Limits {
+        half_close_timeout: Duration::from_millis(100),
+        ..Limits::default()
+    }));
+    let mut client = client_with(&world, &GET.repeat(2));
+    let (mut instance, _) = next_request(&listener);
+    send(&mut instance, "HTTP/1.1 200 OK\r\n\r\n");
+    assert_eq!(status(&mut client), "200");
+    drop(client);
+    assert_eq!(instance.read(&mut [0]).unwrap(), 0);
 }
 
 #[test]
@@ -117,8 +138,9 @@ fn a_half_close_also_follows_a_request_that_is_sent_late() {
     let mut client = TcpStream::connect(proxy.address()).unwrap();
     client.write_all(GET.as_bytes()).unwrap();
     client.shutdown(Shutdown::Write).unwrap();
-    let after_delay = Duration::from_millis(1200);
-    client.set_read_timeout(Some(after_delay)).unwrap();
+    client
+        .set_read_timeout(Some(AFTER_HALF_CLOSE_DELAY))
+        .unwrap();
     client.read(&mut [0]).unwrap_err();
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -43,6 +43,10 @@ impl HalfCloseTimer {
         if self.timeout.is_zero() {
             return Poll::Ready(());
         }
+        // If more requests follow the current one, its instance must not see the half-close.
+        if !link.has_client_closed() {
+            return self.poll_silence(self.timeout, context);
+        }
         let first_wait = HALF_CLOSE_DELAY.min(self.timeout / 2);
         if link.should_forward_close() {
             let second_wait = self.timeout - first_wait;

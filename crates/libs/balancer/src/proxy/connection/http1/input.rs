@@ -188,6 +188,11 @@ impl SharedInput {
         Poll::Pending
     }
 
+    /// Returns true once no more bytes will arrive.
+    pub fn is_closed(&self) -> bool {
+        self.0.borrow().is_closed
+    }
+
     pub fn is_in_body(&self) -> bool {
         self.0.borrow().position == Position::Body
     }

@@ -117,7 +117,7 @@ impl Transport {
         // The time after a half-close counts only once the request's body has been taken.
         // `poll_end_of_body` also arranges a wakeup for that moment.
         let has_sent_everything =
-            self.link.has_client_closed() && self.input.poll_end_of_body(context).is_ready();
+            self.input.is_closed() && self.input.poll_end_of_body(context).is_ready();
         let waits_for_instance = has_sent_everything && !self.stream.is_blocked();
         if waits_for_instance && self.half_close.poll_expired(&self.link, context).is_ready() {
             return Err(ConnectionError::ClientGone);
@@ -191,6 +191,7 @@ impl Transport {
         } else if output_bytes > 0 {
             self.stream.send_in_batch().await;
         }
+        self.half_close.restart();
         Ok(())
     }
 
