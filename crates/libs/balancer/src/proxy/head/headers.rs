@@ -188,7 +188,7 @@ pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes the fields from a request's trailers that are only allowed in its head.
+/// Removes the fields from a message's trailers that are only allowed in its head.
 pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
     let forbidden: Vec<HeaderName> = trailers
         .keys()

@@ -1,12 +1,10 @@
-//! Helpers for the header fields and the chunks of HTTP/1 messages, which both the connections from
-//! clients and those to instances use.
+//! Helpers for the header fields of HTTP/1 messages. They serve the connections from clients, and
+//! the connections to instances.
 
 use std::mem::MaybeUninit;
 
 use httparse::Header;
-use hyper::header::{HeaderMap, HeaderName, TRAILER};
-
-use crate::proxy::head::headers::list_items;
+use hyper::header::{CONTENT_LENGTH, HeaderName};
 
 /// The number of header fields for which `FieldSpace` has room on the stack.
 const STACK_FIELDS: usize = 100;
@@ -50,15 +48,6 @@ pub fn parse_length(digits: &[u8]) -> Option<u64> {
     i64::try_from(length).is_ok().then_some(length)
 }
 
-/// Returns the names that the header `Trailer` lists.
-pub fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
-    let lists = headers.get_all(TRAILER).iter();
-    lists
-        .flat_map(|value| list_items(value.as_bytes()))
-        .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .collect()
-}
-
 #[inline]
 pub fn put_field(name: &HeaderName, value: &[u8], output: &mut Vec<u8>) {
     output.extend_from_slice(name.as_ref());
@@ -67,20 +56,9 @@ pub fn put_field(name: &HeaderName, value: &[u8], output: &mut Vec<u8>) {
     output.extend_from_slice(b"\r\n");
 }
 
-/// Appends the line that starts a chunk.
-pub fn put_chunk_size(data_bytes: usize, output: &mut Vec<u8>) {
-    output.extend_from_slice(format!("{data_bytes:X}\r\n").as_bytes());
-}
-
-/// Appends the end of a chunked body, with those of the `trailers` that were `announced`.
-pub fn put_last_chunk(trailers: &HeaderMap, announced: &[HeaderName], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"0\r\n");
-    for (name, value) in trailers {
-        if announced.contains(name) {
-            put_field(name, value.as_bytes(), output);
-        }
-    }
-    output.extend_from_slice(b"\r\n");
+pub fn put_length(length: u64, output: &mut Vec<u8>) {
+    let mut digits = itoa::Buffer::new();
+    put_field(&CONTENT_LENGTH, digits.format(length).as_bytes(), output);
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //!
 //! Invariant: a connection is reused only if both messages are complete and no byte follows them.
 
+pub(super) mod body_format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod comparison;
 pub(super) mod fields;

@@ -10,12 +10,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use hyper::body::Body as _;
-use hyper::header::{self, HeaderMap, HeaderName};
+use hyper::header;
 use hyper::{Method, Request};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 
 use super::Http1Error;
-use super::fields::{announced_trailers, put_chunk_size, put_field, put_last_chunk};
+use super::body_format::{BodyFormat, WrongLength};
+use super::fields::{put_field, put_length};
 use crate::proxy::shared_stream::SharedStream;
 use crate::proxy::tls::InstanceStream;
 use crate::proxy::upload::RequestBody;
@@ -26,14 +27,6 @@ const WRITE_BYTES_MIN: usize = 8 << 10;
 pub struct Writer {
     stream: SharedStream<InstanceStream>,
     is_upgraded: bool,
-}
-
-/// The framing that the head of a request has announced for its body.
-pub enum BodyFormat {
-    /// The number of bytes that remain to be written.
-    Length(u64),
-    /// A body of unknown length. Only the trailers with these names are passed on.
-    Chunked { trailers: Vec<HeaderName> },
 }
 
 impl Writer {
@@ -77,14 +70,10 @@ impl Writer {
         }
         let Some(length) = request.body().size_hint().exact() else {
             output.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
-            return BodyFormat::Chunked {
-                trailers: announced_trailers(request.headers()),
-            };
+            return BodyFormat::chunked_with_trailers(request.headers());
         };
         if length > 0 || needs_length {
-            let mut digits = itoa::Buffer::new();
-            let length = digits.format(length).as_bytes();
-            put_field(&header::CONTENT_LENGTH, length, output);
+            put_length(length, output);
         }
         output.extend_from_slice(b"\r\n");
         BodyFormat::Length(length)
@@ -100,8 +89,8 @@ impl Writer {
         body: &mut RequestBody,
         mut format: BodyFormat,
     ) -> Result<(), Http1Error> {
-        let mut received_trailers = HeaderMap::new();
-        while !matches!(format, BodyFormat::Length(0)) {
+        let mut received_trailers = None;
+        while !format.is_complete() {
             if self.stream.output().len() >= WRITE_BYTES_MIN {
                 self.flush().await?;
             }
@@ -122,10 +111,10 @@ impl Writer {
             match frame.map_err(|_| Http1Error::RequestBody)?.into_data() {
                 Ok(data) => self.put_data(&data, &mut format)?,
                 // `into_data` hands the frame back if it holds trailers instead of data.
-                Err(frame) => received_trailers = frame.into_trailers().unwrap_or_default(),
+                Err(frame) => received_trailers = frame.into_trailers().ok(),
             }
         }
-        self.put_end(format, &received_trailers)?;
+        format.put_end(received_trailers, &mut self.stream.output())?;
         self.flush().await?;
         Ok(())
     }
@@ -156,40 +145,18 @@ impl Writer {
         self.stream.is_sent()
     }
 
-    fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {
+    fn put_data(&self, data: &[u8], format: &mut BodyFormat) -> Result<(), WrongLength> {
         let output = &mut *self.stream.output();
-        match format {
-            BodyFormat::Length(remaining) => {
-                *remaining = remaining
-                    .checked_sub(data.len() as u64)
-                    .ok_or(Http1Error::RequestBody)?;
-                output.extend_from_slice(data);
-            }
-            // An empty chunk would end the body.
-            BodyFormat::Chunked { .. } if data.is_empty() => {}
-            BodyFormat::Chunked { .. } => {
-                put_chunk_size(data.len(), output);
-                output.extend_from_slice(data);
-                output.extend_from_slice(b"\r\n");
-            }
-        }
+        let suffix = format.begin_data(data.len(), output)?;
+        output.extend_from_slice(data);
+        output.extend_from_slice(suffix);
         Ok(())
     }
+}
 
-    /// Puts the end of a body in the buffer. Fails if the body was shorter than announced.
-    fn put_end(
-        &mut self,
-        format: BodyFormat,
-        received_trailers: &HeaderMap,
-    ) -> Result<(), Http1Error> {
-        match format {
-            BodyFormat::Length(0) => {}
-            BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
-            BodyFormat::Chunked { trailers } => {
-                put_last_chunk(received_trailers, &trailers, &mut self.stream.output());
-            }
-        }
-        Ok(())
+impl From<WrongLength> for Http1Error {
+    fn from(_: WrongLength) -> Http1Error {
+        Http1Error::RequestBody
     }
 }
 

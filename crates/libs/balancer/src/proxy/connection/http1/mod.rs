@@ -31,13 +31,15 @@ use tokio_util::task::AbortOnDropHandle;
 use self::head::RequestHead;
 pub use self::input::Http1Body;
 use self::input::{InvalidRequest, SharedInput};
-use self::response::{AfterResponse, BodyFormat, Recipient};
+use self::response::{AfterResponse, Recipient};
 use self::transport::{Next, Transport};
 pub use self::upgraded::Upgraded;
 use super::client::ClientRequest;
 use super::{Client, Http1Link, InterimChannel, until_end};
 use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
+use crate::proxy::head::headers::clean_trailers;
 use crate::proxy::http::{Answer, Worker};
+use crate::proxy::http1::body_format::{BodyFormat, WrongLength};
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::socket::Probe;
@@ -65,8 +67,8 @@ enum ConnectionError {
     ClientGone,
     #[error("the response broke off: {0}")]
     BrokenResponse(BoxError),
-    #[error("the response has another length than it has announced")]
-    WrongLength,
+    #[error("the response is invalid: {0}")]
+    WrongLength(#[from] WrongLength),
     #[error("the response did not end in time")]
     Overdue,
 }
@@ -296,7 +298,7 @@ impl Connection {
                 Ok(data) => data,
                 // `into_data` hands the frame back if it holds trailers, which end the body.
                 Err(frame) => {
-                    trailers = frame.into_trailers().ok();
+                    trailers = frame.into_trailers().ok().map(clean_trailers);
                     break;
                 }
             };

@@ -1,20 +1,18 @@
-//! Encodes the responses to an HTTP/1 client.
+//! Encodes the heads of the responses to an HTTP/1 client.
 //!
 //! Invariant: only this file determines a body's framing, whatever the response's headers claim.
-//! Source: RFC 9112, sections 4, 6, 7.1 and 9.3.
+//! Source: RFC 9112, sections 4, 6 and 9.3.
 
 use std::time::SystemTime;
 
 use hyper::StatusCode;
 use hyper::ext::ReasonPhrase;
-use hyper::header::{
-    CONNECTION, CONTENT_LENGTH, DATE, HeaderMap, HeaderName, TRAILER, TRANSFER_ENCODING,
-};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, DATE, HeaderMap, TRAILER, TRANSFER_ENCODING};
 use hyper::http::response::Parts;
 
-use super::ConnectionError;
-use crate::proxy::head::headers::{clean_trailers, has_item};
-use crate::proxy::http1::fields::{announced_trailers, put_chunk_size, put_field, put_last_chunk};
+use crate::proxy::head::headers::has_item;
+use crate::proxy::http1::body_format::BodyFormat;
+use crate::proxy::http1::fields::{put_field, put_length};
 
 /// What a request says about the response that its client can handle.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,16 +23,6 @@ pub struct Recipient {
     pub accepts_trailers: bool,
     /// True if the connection may carry another request after the response.
     pub keeps_alive: bool,
-}
-
-/// The framing that the head of a response has announced for its body.
-pub enum BodyFormat {
-    /// The number of bytes that remain to be written.
-    Length(u64),
-    /// A body of unknown length. Only the trailers with these names are passed on.
-    Chunked { trailers: Vec<HeaderName> },
-    /// A body of unknown length for HTTP/1.0, which ends when the connection closes.
-    UntilClose,
 }
 
 /// What happens to the connection once a response is complete.
@@ -142,67 +130,11 @@ fn put_framing(
         return BodyFormat::UntilClose;
     }
     put_field(&TRANSFER_ENCODING, b"chunked", output);
-    let trailers = if recipient.accepts_trailers {
-        announced_trailers(headers)
+    if recipient.accepts_trailers {
+        BodyFormat::chunked_with_trailers(headers)
     } else {
-        Vec::new()
-    };
-    BodyFormat::Chunked { trailers }
-}
-
-fn put_length(length: u64, output: &mut Vec<u8>) {
-    let mut digits = itoa::Buffer::new();
-    put_field(&CONTENT_LENGTH, digits.format(length).as_bytes(), output);
-}
-
-impl BodyFormat {
-    /// Returns true once all bytes of a body of known length have been written.
-    pub fn is_complete(&self) -> bool {
-        matches!(self, BodyFormat::Length(0))
-    }
-
-    /// Counts `data_bytes` more bytes of the body. Appends what must come before them, and returns
-    /// what must come after them.
-    ///
-    /// # Errors
-    /// Fails if the body would be longer than announced.
-    pub(super) fn begin_data(
-        &mut self,
-        data_bytes: usize,
-        output: &mut Vec<u8>,
-    ) -> Result<&'static [u8], ConnectionError> {
-        match self {
-            BodyFormat::Length(remaining) => {
-                let fewer = remaining.checked_sub(data_bytes as u64);
-                *remaining = fewer.ok_or(ConnectionError::WrongLength)?;
-                Ok(b"")
-            }
-            // An empty chunk would end the body.
-            BodyFormat::Chunked { .. } if data_bytes > 0 => {
-                put_chunk_size(data_bytes, output);
-                Ok(b"\r\n")
-            }
-            BodyFormat::Chunked { .. } | BodyFormat::UntilClose => Ok(b""),
+        BodyFormat::Chunked {
+            trailers: Vec::new(),
         }
-    }
-
-    /// Appends the end of the body.
-    ///
-    /// # Errors
-    /// Fails if the body was shorter than announced.
-    pub(super) fn put_end(
-        &self,
-        received_trailers: Option<HeaderMap>,
-        output: &mut Vec<u8>,
-    ) -> Result<(), ConnectionError> {
-        match self {
-            BodyFormat::Length(0) | BodyFormat::UntilClose => {}
-            BodyFormat::Length(_) => return Err(ConnectionError::WrongLength),
-            BodyFormat::Chunked { trailers } => {
-                let received = clean_trailers(received_trailers.unwrap_or_default());
-                put_last_chunk(&received, trailers, output);
-            }
-        }
-        Ok(())
     }
 }
