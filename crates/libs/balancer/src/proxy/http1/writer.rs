@@ -10,8 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use hyper::body::Body as _;
-use hyper::header;
-use hyper::{Method, Request};
+use hyper::{Method, Request, header};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 
 use super::Http1Error;
