@@ -1,5 +1,5 @@
 //! An HTTP/1 connection's stream with its output buffer, which the connection's reader, its writer
-//! and the thread's batch of writes share. All of them run on the same thread, so they need no lock.
+//! and the thread's batch of writes share. All of them run on one thread, so they need no lock.
 //!
 //! Invariant: bytes leave in the order in which they were added, whoever sends them.
 
@@ -51,7 +51,7 @@ impl<S: AsyncWrite + Unpin + 'static> SharedStream<S> {
         })))
     }
 
-    /// Returns the output buffer. Bytes that are appended to it go out with the next flush or batch.
+    /// Returns the output buffer. Its bytes go out with the next flush or batch.
     pub fn output(&self) -> RefMut<'_, Vec<u8>> {
         RefMut::map(self.0.borrow_mut(), |buffered| &mut buffered.output)
     }

@@ -228,7 +228,7 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
     message
 }
 
-/// Parses `bytes` as the proxy does, up to the first request that is invalid or ends the connection.
+/// Parses `bytes` as the proxy does, up to the first request that is invalid or the last one.
 async fn read_requests_ourselves(mut bytes: &[u8]) -> Vec<WholeRequest> {
     let input = SharedInput::new(&[], &Limits::default());
     while let Ok(Received::Bytes) = poll_fn(|context| input.poll_read(&mut bytes, context)).await {}

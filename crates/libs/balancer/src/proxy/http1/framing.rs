@@ -12,7 +12,7 @@ use httparse::Status;
 use hyper::HeaderMap;
 use hyper::body::Frame;
 
-use super::Http1Error;
+use super::error::Http1Error;
 use super::head::header_map;
 
 /// The maximum number of fields in trailers. The limit for headers comes from the configuration.

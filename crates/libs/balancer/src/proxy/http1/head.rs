@@ -9,9 +9,10 @@ use hyper::ext::ReasonPhrase;
 use hyper::header::{HeaderMap, HeaderValue, InvalidHeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
+use super::error::Http1Error;
 use super::fields::{FieldSpace, parse_length};
 use super::framing::Framing;
-use super::{Http1Error, names};
+use super::names;
 use crate::proxy::head::headers::list_items;
 
 pub enum Head {

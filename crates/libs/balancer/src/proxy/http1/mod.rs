@@ -11,6 +11,7 @@
 pub(super) mod body_format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod comparison;
+mod error;
 pub(super) mod fields;
 pub(super) mod framing;
 mod head;
@@ -22,7 +23,6 @@ mod writer;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -33,6 +33,7 @@ use hyper::{Request, Response};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_local};
 
+pub use self::error::Http1Error;
 use self::reader::Reader;
 use self::writer::Writer;
 use super::connection::{Http1Link, Interim};
@@ -56,21 +57,6 @@ pub struct Http1 {
     /// The connection of the latest request's client, whose half-close is passed on to the
     /// instance. `None` for an HTTP/2 client, which resets its stream instead.
     client: Option<Rc<Http1Link>>,
-}
-
-/// Why an instance has not delivered a complete response.
-#[derive(Debug, thiserror::Error)]
-pub enum Http1Error {
-    #[error("connection closed before message completed")]
-    Closed,
-    #[error("connection error: {0}")]
-    Io(#[from] io::Error),
-    #[error("its response is not valid HTTP: {0}")]
-    Syntax(#[from] httparse::Error),
-    #[error("its response has {0}")]
-    Invalid(&'static str),
-    #[error("the client sent an incomplete or invalid body")]
-    RequestBody,
 }
 
 impl Http1 {

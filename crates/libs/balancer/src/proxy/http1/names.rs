@@ -1,7 +1,8 @@
 //! Converts the field names in messages to `HeaderName`s, and remembers the results.
 //!
-//! Clients and instances send the same few names again and again. Converting one means validating it, changing
-//! it to lower case and, unless it is a standard name, allocating a copy.
+//! Clients and instances send the same few names again and again. Converting one means
+//! validating it, changing it to lower case and, unless it is a standard name, allocating
+//! a copy.
 //!
 //! Invariant: a cached name is used only for exactly the same text, so the cache changes no result.
 

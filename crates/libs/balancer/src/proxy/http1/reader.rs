@@ -17,7 +17,7 @@ use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::task::coop::unconstrained;
 
-use super::Http1Error;
+use super::error::Http1Error;
 use super::framing::{Framing, LineEnds};
 use super::head::{self, Head};
 use crate::limits::Limits;

@@ -13,8 +13,8 @@ use hyper::body::Body as _;
 use hyper::{Method, Request, header};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 
-use super::Http1Error;
 use super::body_format::{BodyFormat, WrongLength};
+use super::error::Http1Error;
 use super::fields::{put_field, put_length};
 use crate::proxy::shared_stream::SharedStream;
 use crate::proxy::tls::InstanceStream;

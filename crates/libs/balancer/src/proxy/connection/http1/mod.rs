@@ -5,6 +5,7 @@
 //!
 //! Invariant: the next request is read only if it is certain where the previous one has ended.
 
+mod error;
 mod half_close;
 mod head;
 pub(in crate::proxy) mod input;
@@ -15,7 +16,6 @@ mod transport;
 mod upgraded;
 
 use std::future::{pending, poll_fn};
-use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -28,6 +28,7 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::error::ConnectionError;
 use self::head::RequestHead;
 pub use self::input::Http1Body;
 use self::input::{InvalidRequest, SharedInput};
@@ -39,7 +40,7 @@ use super::{Client, Http1Link, InterimChannel, until_end};
 use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
 use crate::proxy::head::headers::clean_trailers;
 use crate::proxy::http::{Answer, Worker};
-use crate::proxy::http1::body_format::{BodyFormat, WrongLength};
+use crate::proxy::http1::body_format::BodyFormat;
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::socket::Probe;
@@ -56,21 +57,6 @@ struct Connection {
     transport: Transport,
     /// The emptied header map of the last response, whose memory the next request reuses.
     spare_headers: HeaderMap,
-}
-
-/// Why a connection has ended before its time.
-#[derive(Debug, thiserror::Error)]
-enum ConnectionError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("the client has closed its side, and half_close_timeout has expired")]
-    ClientGone,
-    #[error("the response broke off: {0}")]
-    BrokenResponse(BoxError),
-    #[error("the response is invalid: {0}")]
-    WrongLength(#[from] WrongLength),
-    #[error("the response did not end in time")]
-    Overdue,
 }
 
 /// Makes a connection end with a TCP reset while it is armed. If nothing but the close marks the

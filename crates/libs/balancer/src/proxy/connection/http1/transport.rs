@@ -12,10 +12,11 @@ use hyper::HeaderMap;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::error::ConnectionError;
 use super::half_close::HalfCloseTimer;
 use super::head::RequestHead;
 use super::input::{InvalidRequest, Received, SharedInput};
-use super::{ConnectionError, Upgraded};
+use super::upgraded::Upgraded;
 use crate::limits::Limits;
 use crate::proxy::connection::Http1Link;
 use crate::proxy::shared_stream::SharedStream;
@@ -180,7 +181,7 @@ impl Transport {
         self.send(&[]).await
     }
 
-    /// Sends the output at the end of a response. A short output is left to the thread's next batch.
+    /// Sends the output at the end of a response. A short output is left to the next batch.
     ///
     /// # Errors
     /// Fails if the connection is broken, or the client has read nothing for too long.
