@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 use super::Shared;
 use super::body::{Lease, ResponseBody, Watchers, pass_on as stream_to_client};
 use super::connection::{Client, Clients, Interim, InterimChannel};
-use super::head::prepare::Route;
+use super::head::prepare::{Route, empty_head};
 use super::instance::retries::{Attempts, Delivery};
 use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
@@ -93,6 +93,7 @@ impl Answer {
         }
     }
 
+    #[cold]
     pub fn of(refusal: Refusal) -> Answer {
         let is_cancelled = refusal.is_cancelled;
         Answer {
@@ -151,16 +152,19 @@ impl Worker {
     }
 
     /// Forwards one request, and returns the instance's response or the balancer's own.
+    ///
+    /// This leaves `head` empty. It is passed by reference because it is large, and would be copied
+    /// at each level of calls.
     pub async fn answer(
         &self,
-        mut parts: Parts,
+        head: &mut Parts,
         body: RequestBody,
         client: &Rc<Client>,
         channel: InterimChannel<'_>,
     ) -> Answer {
-        let interim = Interim::new(channel, &mut parts);
-        let is_connect = parts.method == hyper::Method::CONNECT;
-        let version = parts.version;
+        let interim = Interim::new(channel, head);
+        let is_connect = head.method == hyper::Method::CONNECT;
+        let version = head.version;
         let is_http2 = version == Version::HTTP_2;
         // `forward` fills in these two variables. `hooks` receives an observer, which follows
         // the request's progress. It cannot be a return value, because it is needed while `forward`
@@ -169,7 +173,7 @@ impl Worker {
         let mut deadline = None;
         let progress = Progress::begin();
         if progress.number.is_some() {
-            log_arrival(&progress, &parts, client);
+            log_arrival(&progress, head, client);
         }
         // A client that has sent `Expect: 100-continue` waits for the instance's permission to send
         // the body. If the instance does not respond in time, the proxy sends `100 Continue` to the
@@ -201,7 +205,7 @@ impl Worker {
         // stores in `hooks`, and storing it wakes nobody. The last two branches never complete.
         let forwarded = tokio::select! {
             biased;
-            result = self.forward(parts, context, &mut deadline) => result,
+            result = self.forward(head, context, &mut deadline) => result,
             // Only HTTP/2 can abort a single request. An HTTP/1 client that loses its access loses
             // its whole connection, which `Client::revoked` watches for.
             () = revoked(&hooks.exchange), if is_http2 => Err(Refusal::revoked()),
@@ -279,11 +283,9 @@ impl Worker {
                 };
             }
         }
-        tracing::debug!(
-            request = progress.number,
-            status = answer.response.status().as_u16(),
-            "sending the response to the client"
-        );
+        if progress.number.is_some() {
+            log_response(&progress, answer.response.status());
+        }
         if let Some(exchange) = &exchange {
             show_to_observer(&mut answer.response, &**exchange, &problem);
         }
@@ -295,11 +297,12 @@ impl Worker {
     /// `context.hooks`, and the time limit for the response in `deadline`.
     async fn forward(
         &self,
-        mut parts: Parts,
+        head: &mut Parts,
         context: RequestContext<'_>,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<ResponseSource, Refusal> {
         let RequestContext { client, body, .. } = context;
+        let mut parts = std::mem::replace(head, empty_head());
         let (mut pools, mut route) =
             match requests::prepare(self.current(), &mut parts, context).await? {
                 Prepared::Forward(pools, route) => (pools, route),
@@ -363,6 +366,7 @@ impl Worker {
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
+    #[cold]
     fn switch_protocols(
         &self,
         response: Response<InstanceBody>,
@@ -474,8 +478,18 @@ fn log_arrival(progress: &Progress, head: &Parts, client: &Client) {
     );
 }
 
+#[cold]
+fn log_response(progress: &Progress, status: StatusCode) {
+    tracing::debug!(
+        request = progress.number,
+        status = status.as_u16(),
+        "sending the response to the client"
+    );
+}
+
 /// Reports a failure to the request's observer, and returns the refusal that the client gets. A
 /// body that is too long takes precedence over the given `refusal`.
+#[cold]
 fn report_refusal(
     refusal: Refusal,
     body: &RequestBody,

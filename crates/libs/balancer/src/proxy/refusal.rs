@@ -50,6 +50,7 @@ pub enum Failure {
 }
 
 impl Refusal {
+    #[cold]
     pub fn new(status: StatusCode, text: impl Into<String>) -> Refusal {
         Refusal {
             status,
@@ -98,15 +99,18 @@ impl Refusal {
         &self.text
     }
 
+    #[cold]
     pub fn body_too_long() -> Refusal {
         let text = "the body of the request is longer than this route allows";
         Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     }
 
+    #[cold]
     pub(in crate::proxy) fn revoked() -> Refusal {
         Refusal::new(StatusCode::FORBIDDEN, REVOKED_TEXT)
     }
 
+    #[cold]
     pub(in crate::proxy) fn failed(status: StatusCode, text: String, failure: Failure) -> Refusal {
         Refusal {
             failure: Some(failure),
@@ -134,12 +138,14 @@ impl Refusal {
         }
     }
 
+    #[cold]
     pub fn ambiguous_path() -> Refusal {
         let text = "the path could belong to several routes: send it without //, ; and %2F";
         Refusal::new(StatusCode::BAD_REQUEST, text)
     }
 
     /// Builds the 503 response that explains why no instance of a service can take a request.
+    #[cold]
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical_count = selection.out_count();
         // If a service has no healthy instance, the balancer goes on trying the last known ones for
@@ -185,6 +191,7 @@ impl Refusal {
         Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure).with_fault(fault)
     }
 
+    #[cold]
     pub(in crate::proxy) fn into_response(mut self) -> Response<Bytes> {
         self.response
             .take()

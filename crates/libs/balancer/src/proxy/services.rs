@@ -311,10 +311,16 @@ fn eviction_candidate(services: &BTreeMap<String, Arc<Service>>) -> Option<Strin
     Some(name.clone())
 }
 
+static CLOCK_START: LazyLock<Instant> = LazyLock::new(Instant::now);
+
 /// Returns the time on a monotonic clock that all balancers of the process share.
 pub fn now() -> Duration {
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    BEGAN.elapsed()
+    CLOCK_START.elapsed()
+}
+
+/// Converts a result of [`now`] to an `Instant`, which is cheaper than reading the clock again.
+pub(super) fn instant_of(time: Duration) -> Instant {
+    *CLOCK_START + time
 }
 
 fn now_ms() -> u64 {

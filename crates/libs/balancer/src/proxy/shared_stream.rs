@@ -16,6 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::batch;
 use crate::short_write::poll_write_parts;
 
+/// A writer collects output until it has this much of it, or until no more is ready.
+pub const WRITE_BYTES_MIN: usize = 8 << 10;
 /// Once the output buffer is empty, it keeps at most this much memory.
 const KEPT_OUTPUT_BYTES_MAX: usize = 16 << 10;
 

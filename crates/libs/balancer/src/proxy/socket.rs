@@ -17,7 +17,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
-use tribune_os::net::tcp::{Keepalive, Observer, try_send};
+use tribune_os::net::tcp::{Keepalive, Observer, poll_receive, try_send};
 use tribune_os::net::woken::PollWhenWoken;
 
 use super::lifetime::{Lifetime, LifetimeWatch, Stage};
@@ -305,7 +305,7 @@ impl AsyncRead for Socket {
             }
             return Poll::Ready(Ok(()));
         }
-        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let read = poll_receive(&self.stream, context, buffer);
         if read.is_ready() {
             return read;
         }

@@ -30,9 +30,9 @@ struct BorrowedTimer<'a> {
 }
 
 impl Timers {
-    /// Waits until `time` has passed, like `tokio::time::sleep`.
-    pub async fn wait(&self, time: Duration) {
-        let Some(deadline) = Instant::now().checked_add(time) else {
+    /// Waits until `time` has passed since `start`.
+    pub async fn wait(&self, start: Instant, time: Duration) {
+        let Some(deadline) = start.checked_add(time) else {
             return pending().await;
         };
         let spare = self.spare.borrow_mut().pop();
@@ -80,13 +80,13 @@ mod tests {
         let wait = Duration::from_secs(10);
         for cancelled_wait_s in [1, 5, 12, 60] {
             let timers = Timers::default();
-            let cancelled = timers.wait(Duration::from_secs(cancelled_wait_s));
+            let cancelled = timers.wait(Instant::now(), Duration::from_secs(cancelled_wait_s));
             assert_eq!(cancelled.now_or_never(), None);
             assert_eq!(timers.spare.borrow().len(), 1);
             advance(Duration::from_secs(2)).await;
 
             let began = Instant::now();
-            timers.wait(wait).await;
+            timers.wait(began, wait).await;
             assert_eq!(began.elapsed(), wait, "after {cancelled_wait_s} s");
             assert_eq!(timers.spare.borrow().len(), 1);
         }

@@ -22,7 +22,7 @@ use hyper::header::HeaderMap;
 use tokio::time::{sleep, timeout};
 
 use super::connection::Http1Body;
-use super::head::headers::clean_trailers;
+use super::head::headers::clean_request_trailers;
 use super::http2::Inflow;
 use super::instance::errors::BoxError;
 use super::router::Exchange;
@@ -257,13 +257,14 @@ impl RequestBody {
             .is_some_and(|upload| upload.waits_for_client.get())
     }
 
-    /// Waits until no part of the body has been forwarded for `time`.
-    pub async fn silence(&self, time: Duration, timers: &Timers) {
+    /// Waits until no part of the body has been forwarded for `time`. A request without a body has
+    /// been silent since `sent_at`.
+    pub async fn silence(&self, sent_at: tokio::time::Instant, time: Duration, timers: &Timers) {
         let Some(upload) = &self.upload else {
-            return timers.wait(time).await;
+            return timers.wait(sent_at, time).await;
         };
         while let Some(remaining) = time.checked_sub(upload.last_progress_at.get().elapsed()) {
-            timers.wait(remaining).await;
+            timers.wait(tokio::time::Instant::now(), remaining).await;
         }
     }
 }
@@ -385,7 +386,7 @@ impl Upload {
 
     /// Stores those of the client's trailers that may be forwarded, if any remain.
     fn store_trailers(&self, received: HeaderMap) {
-        let mut trailers = clean_trailers(received);
+        let mut trailers = clean_request_trailers(received);
         if let Some(filter) = self.trailer_filter.get() {
             filter(&mut trailers);
         }

@@ -189,7 +189,7 @@ async fn serve_stream(
 ) {
     let limits = &client.limits;
     let responder = RefCell::new(responder);
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
     let wants_response_body = head.method != Method::HEAD;
     let body = RequestBody::new(Source::Http2(inflow), limits, &client.last_at);
@@ -198,7 +198,7 @@ async fn serve_stream(
             return Answer::of(head_too_large());
         }
         worker
-            .answer(head, body, client, InterimChannel::Http2(&responder))
+            .answer(&mut head, body, client, InterimChannel::Http2(&responder))
             .await
     };
     let Answer {

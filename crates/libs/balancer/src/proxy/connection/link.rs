@@ -25,8 +25,8 @@ pub struct Http1Link {
     /// Many servers drop a request when they see that. So this is set only after the instance has
     /// sent no response data for a short time.
     pub(super) should_forward_close: Cell<bool>,
-    /// True while the closing connection waits for the kernel to send the rest of a response.
-    pub(super) is_draining: Cell<bool>,
+    /// True while the end of a complete response waits for the client to read.
+    pub(super) is_delivering: Cell<bool>,
     /// The tunnel that waits for the client's socket.
     tunnel: Cell<Option<oneshot::Sender<Upgraded>>>,
     connection_task: OnceCell<Waker>,

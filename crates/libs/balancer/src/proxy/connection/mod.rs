@@ -12,9 +12,10 @@ mod link;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::time::sleep;
 use tribune_os::net::woken::PollWhenWoken;
 
@@ -64,7 +65,10 @@ async fn serve_requests(
     let prefix = tokio::select! {
         biased;
         prefix = start => prefix?,
-        _ = ending(worker, client) => return Ok(()),
+        _ = ending(worker, client) => {
+            close_without_waiting(stream);
+            return Ok(());
+        }
     };
     // Both futures are boxed, so that a connection only holds the memory for its own protocol.
     if has_negotiated_http2 || prefix == PREFACE {
@@ -72,6 +76,12 @@ async fn serve_requests(
     } else {
         Box::pin(http1::serve(worker, client, stream, &prefix)).await
     }
+}
+
+/// Closes a connection. A TLS client is told so, if its socket has room for that message.
+fn close_without_waiting(mut stream: ClientStream) {
+    let mut context = Context::from_waker(Waker::noop());
+    let _ = Pin::new(&mut stream).poll_shutdown(&mut context);
 }
 
 /// Reads until it is clear whether the client speaks HTTP/2, and returns the bytes that were read.

@@ -119,6 +119,7 @@ impl CachedHeaders {
 
 /// Removes the forwarding headers that cannot be believed. A trusted proxy only sets the standard
 /// spellings, so a variant such as `x_forwarded_for` comes from that proxy's client.
+#[cold]
 fn remove_untrusted(headers: &mut HeaderMap, is_trusted: bool) {
     let untrusted: Vec<HeaderName> = headers
         .keys()

@@ -32,24 +32,21 @@ const HOP_BY_HOP: [&str; 6] = [
     "proxy-connection",
 ];
 
-/// The fields that are removed from a request's trailers. The proxy's routing and access rules see
-/// only the headers, so a client could otherwise use trailers to slip these fields past the rules.
-/// Source: RFC 9110, 6.5.1.
-static NOT_IN_TRAILERS: [HeaderName; 13] = [
+/// The fields that are only allowed in the head of a message. Source: RFC 9110, section 6.5.1.
+static NOT_IN_TRAILERS: [HeaderName; 10] = [
     header::AUTHORIZATION,
     header::CACHE_CONTROL,
     header::CONTENT_ENCODING,
     header::CONTENT_LENGTH,
     header::CONTENT_RANGE,
     header::CONTENT_TYPE,
-    header::COOKIE,
-    header::EXPECT,
     header::HOST,
     header::MAX_FORWARDS,
-    header::PROXY_AUTHORIZATION,
     header::SET_COOKIE,
     header::TRAILER,
 ];
+static NOT_IN_REQUEST_TRAILERS: [HeaderName; 3] =
+    [header::COOKIE, header::EXPECT, header::PROXY_AUTHORIZATION];
 
 /// Why a request cannot be passed on to an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -188,26 +185,38 @@ pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes the fields from a message's trailers that are only allowed in its head.
-pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
-    let forbidden: Vec<HeaderName> = trailers
-        .keys()
-        .filter(|name| is_head_only(name))
-        .cloned()
-        .collect();
-    for name in forbidden {
-        trailers.remove(name);
-    }
-    trailers
+/// Removes the fields from a request's trailers that are only allowed in its head. The proxy's
+/// routing and access rules see only the head, so a client could otherwise slip these fields past
+/// the rules.
+pub fn clean_request_trailers(trailers: HeaderMap) -> HeaderMap {
+    without_fields(trailers, |name| {
+        let mut forbidden_names = NOT_IN_TRAILERS
+            .iter()
+            .chain(&NOT_IN_REQUEST_TRAILERS)
+            .map(HeaderName::as_str)
+            .chain(HOP_BY_HOP);
+        describes_client(name.as_str())
+            || forbidden_names.any(|forbidden| is_spelling_of(name.as_str(), forbidden))
+    })
 }
 
-fn is_head_only(name: &HeaderName) -> bool {
-    let mut forbidden_names = NOT_IN_TRAILERS
-        .iter()
-        .map(HeaderName::as_str)
-        .chain(HOP_BY_HOP);
-    describes_client(name.as_str())
-        || forbidden_names.any(|forbidden| is_spelling_of(name.as_str(), forbidden))
+/// Removes the fields from a response's trailers that are only allowed in its head.
+pub fn clean_response_trailers(trailers: HeaderMap) -> HeaderMap {
+    without_fields(trailers, |name| {
+        NOT_IN_TRAILERS.contains(name) || is_hop_by_hop(name)
+    })
+}
+
+fn without_fields(mut fields: HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) -> HeaderMap {
+    let unwanted: Vec<HeaderName> = fields
+        .keys()
+        .filter(|name| is_unwanted(name))
+        .cloned()
+        .collect();
+    for name in unwanted {
+        fields.remove(name);
+    }
+    fields
 }
 
 #[inline]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{StatusCode, Uri, Version};
+use hyper::{Request, StatusCode, Uri, Version};
 
 use super::lookup::host_header;
 use crate::proxy::refusal::Refusal;
@@ -74,6 +74,12 @@ impl InstanceHost {
             InstanceHost::OfRequest
         }
     }
+}
+
+/// Returns the head of a request without headers. Creating it allocates no memory.
+#[inline]
+pub fn empty_head() -> Parts {
+    Request::new(()).into_parts().0
 }
 
 /// Adds this balancer to `Via`, and rejects a request that is in a forwarding loop.

@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf, join, sink};
 use super::reader::Reader;
 use crate::limits::Limits;
 use crate::proxy::connection::http1::input::{Received, SharedInput};
+use crate::proxy::head::prepare::empty_head;
 use crate::request_lines::{self, RequestLines};
 
 /// The part of a body that could be read, and whether that is the whole body.
@@ -122,11 +123,8 @@ pub fn compare_requests(bytes: &[u8]) {
     );
     // hyper overlooks `close` in a `Connection` header with a byte that is not ASCII.
     let may_close_unnoticed = !bytes.is_ascii() && contains_ignore_case(bytes, b"close");
-    // Only our parser validates a `Content-Length` that comes after `Transfer-Encoding`.
-    let has_two_lengths = contains_ignore_case(bytes, b"content-length")
-        && contains_ignore_case(bytes, b"transfer-encoding");
     assert!(
-        hypers.len() <= ours.len() || has_two_lengths || may_close_unnoticed,
+        hypers.len() <= ours.len() || may_close_unnoticed,
         "only hyper reads the last of {hypers:?}"
     );
 }
@@ -234,20 +232,21 @@ async fn read_requests_ourselves(mut bytes: &[u8]) -> Vec<WholeRequest> {
     while let Ok(Received::Bytes) = poll_fn(|context| input.poll_read(&mut bytes, context)).await {}
 
     let mut requests = Vec::new();
-    while let Ok(Some(head)) = input.take_head(&mut HeaderMap::new()) {
+    loop {
+        let mut head = empty_head();
+        let Ok(Some(terms)) = input.take_head(&mut head) else {
+            break;
+        };
         let mut data = Vec::new();
-        if let Some(mut body) = input.begin_body(head.framing) {
+        if let Some(mut body) = input.begin_body(terms.framing) {
             let received = content(|context| body.poll_frame(context)).await;
             if !received.is_complete {
                 break;
             }
             data = received.data;
         }
-        requests.push(WholeRequest {
-            head: head.parts,
-            body: data,
-        });
-        if !head.recipient.keeps_alive {
+        requests.push(WholeRequest { head, body: data });
+        if !terms.recipient.keeps_alive {
             break;
         }
     }

@@ -5,6 +5,8 @@ use std::io;
 /// Why an instance has not delivered a complete response.
 #[derive(Debug, thiserror::Error)]
 pub enum Http1Error {
+    #[error("connection closed before the request was sent")]
+    NotSent,
     #[error("connection closed before message completed")]
     Closed,
     #[error("connection error: {0}")]

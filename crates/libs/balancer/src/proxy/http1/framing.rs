@@ -15,8 +15,8 @@ use hyper::body::Frame;
 use super::error::Http1Error;
 use super::head::header_map;
 
-/// The maximum number of fields in trailers. The limit for headers comes from the configuration.
-const TRAILER_FIELDS_MAX: usize = 100;
+/// Trailers may have this many fields, even if fewer headers are allowed.
+const TRAILER_FIELDS_ALLOWED: usize = 100;
 const INVALID_CHUNK: Http1Error = Http1Error::Invalid("an invalid chunk");
 
 /// What the decoder expects next in a body. The numbers count the bytes that remain.
@@ -55,7 +55,7 @@ impl Framing {
     }
 
     /// Takes the next frame from `unread`. Returns `None` at the end of the body, or if more bytes
-    /// are needed.
+    /// are needed. `fields_max` is the limit for headers, which also applies to trailers.
     ///
     /// # Errors
     /// Fails if a chunk or a trailer is invalid. Later calls then fail in the same way.
@@ -63,6 +63,7 @@ impl Framing {
         &mut self,
         unread: &mut (impl Buf + Deref<Target = [u8]>),
         line_ends: LineEnds,
+        fields_max: usize,
     ) -> Result<Option<Frame<Bytes>>, Http1Error> {
         while !unread.is_empty() {
             match self {
@@ -91,7 +92,7 @@ impl Framing {
                     Some(size) => *self = Framing::Chunk(size),
                 },
                 Framing::Trailers => {
-                    let Some(trailers) = take_trailers(unread, line_ends)? else {
+                    let Some(trailers) = take_trailers(unread, line_ends, fields_max)? else {
                         break;
                     };
                     *self = Framing::Length(0);
@@ -135,8 +136,13 @@ fn take_chunk_size(
 fn take_trailers(
     unread: &mut (impl Buf + Deref<Target = [u8]>),
     line_ends: LineEnds,
+    fields_max: usize,
 ) -> Result<Option<HeaderMap>, Http1Error> {
-    let mut fields = [httparse::EMPTY_HEADER; TRAILER_FIELDS_MAX];
+    if unread.starts_with(b"\r\n") {
+        unread.advance(2);
+        return Ok(Some(HeaderMap::new()));
+    }
+    let mut fields = vec![httparse::EMPTY_HEADER; fields_max.max(TRAILER_FIELDS_ALLOWED)];
     let Status::Complete((length, fields)) = httparse::parse_headers(unread, &mut fields)? else {
         return Ok(None);
     };

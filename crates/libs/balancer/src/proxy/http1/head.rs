@@ -13,7 +13,7 @@ use super::error::Http1Error;
 use super::fields::{FieldSpace, parse_length};
 use super::framing::Framing;
 use super::names;
-use crate::proxy::head::headers::list_items;
+use crate::proxy::head::headers::{has_item, list_items};
 
 pub enum Head {
     /// A 1xx response other than 101, which the final response will follow.
@@ -24,6 +24,16 @@ pub enum Head {
         /// True if the connection can carry another request after this response.
         keeps_alive: bool,
     },
+}
+
+/// What the header fields of a response say about its body and its connection.
+#[derive(Default)]
+struct Announcements {
+    length: Option<u64>,
+    has_invalid_length: bool,
+    /// `None` without `Transfer-Encoding`. Otherwise, whether its last coding is `chunked`.
+    is_chunked: Option<bool>,
+    wants_close: bool,
 }
 
 /// Takes a response head from `unread`, if it is complete. Unless the response is interim (1xx),
@@ -61,8 +71,11 @@ pub fn take<B>(
     let head = if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
         Head::Interim(status, header_map(HeaderMap::new(), parsed.headers, share))
     } else {
-        let framing = framing(request.method(), status, parsed.headers)?;
-        let keeps_alive = keeps_alive(&parsed, framing);
+        let announced = Announcements::of(parsed.headers);
+        let framing = announced.framing(request.method(), status)?;
+        // httparse reports only the minor version.
+        let is_http11 = parsed.version == Some(1);
+        let keeps_alive = is_http11 && framing != Framing::UntilClose && !announced.wants_close;
         let mut response = Response::new(());
         *response.status_mut() = status;
         *response.headers_mut() =
@@ -78,17 +91,6 @@ pub fn take<B>(
     };
     unread.advance(length);
     Ok(Some(head))
-}
-
-/// True if the connection can carry another request after this response.
-#[inline]
-fn keeps_alive(parsed: &httparse::Response<'_, '_>, framing: Framing) -> bool {
-    // httparse reports only the minor version.
-    let is_http_1_1 = parsed.version == Some(1);
-    let mut options = items_of(parsed.headers, "connection");
-    is_http_1_1
-        && framing != Framing::UntilClose
-        && !options.any(|option| option.eq_ignore_ascii_case(b"close"))
 }
 
 /// Returns the reason phrase of the status line, if it is valid and not the standard one.
@@ -117,32 +119,43 @@ fn has_control_character(bytes: &[u8]) -> bool {
         .fold(false, |found, byte| found | is_forbidden(*byte))
 }
 
-/// Determines how the body of a response is delimited. Chunked coding is honoured even in HTTP/1.0,
-/// which does not define it, because servers that announce it do use it.
-fn framing(
-    method: &Method,
-    status: StatusCode,
-    fields: &[Header<'_>],
-) -> Result<Framing, Http1Error> {
-    if method == Method::HEAD || matches!(status.as_u16(), 101 | 204 | 304) {
-        return Ok(Framing::Length(0));
+impl Announcements {
+    #[inline]
+    fn of(fields: &[Header<'_>]) -> Announcements {
+        let mut announced = Announcements::default();
+        for Header { name, value } in fields {
+            if name.eq_ignore_ascii_case("content-length") {
+                for length in list_items(value).map(parse_length) {
+                    // The length may be repeated, but all values must be valid and equal.
+                    let differs = announced.length.is_some() && announced.length != length;
+                    announced.has_invalid_length |= length.is_none() || differs;
+                    announced.length = length;
+                }
+            } else if name.eq_ignore_ascii_case("transfer-encoding") {
+                let last_coding = list_items(value).last().unwrap_or_default();
+                announced.is_chunked = Some(last_coding.eq_ignore_ascii_case(b"chunked"));
+            } else if name.eq_ignore_ascii_case("connection") {
+                announced.wants_close |= has_item(value, "close");
+            }
+        }
+        announced
     }
-    if let Some(coding) = items_of(fields, "transfer-encoding").last() {
-        let is_chunked = coding.eq_ignore_ascii_case(b"chunked");
-        return Ok(if is_chunked {
-            Framing::ChunkSize
-        } else {
-            Framing::UntilClose
-        });
-    }
-    let mut lengths = items_of(fields, "content-length").map(parse_length);
-    let Some(first_length) = lengths.next() else {
-        return Ok(Framing::UntilClose);
-    };
-    // The length may be repeated, but all values must be valid and equal.
-    match first_length {
-        Some(length) if lengths.all(|other| other == Some(length)) => Ok(Framing::Length(length)),
-        _ => Err(Http1Error::Invalid("an invalid Content-Length")),
+
+    /// Determines how the body of a response is delimited. Chunked coding is honoured even in
+    /// HTTP/1.0, which does not define it, because servers that announce it do use it.
+    #[inline]
+    fn framing(&self, method: &Method, status: StatusCode) -> Result<Framing, Http1Error> {
+        if method == Method::HEAD || matches!(status.as_u16(), 101 | 204 | 304) {
+            return Ok(Framing::Length(0));
+        }
+        match self.is_chunked {
+            Some(true) => Ok(Framing::ChunkSize),
+            Some(false) => Ok(Framing::UntilClose),
+            None if self.has_invalid_length => {
+                Err(Http1Error::Invalid("an invalid Content-Length"))
+            }
+            None => Ok(self.length.map_or(Framing::UntilClose, Framing::Length)),
+        }
     }
 }
 
@@ -173,14 +186,6 @@ fn unfolded(value: &[u8]) -> Result<HeaderValue, InvalidHeaderValue> {
             .collect::<Vec<_>>()
             .join(&b' '),
     )
-}
-
-/// Returns the comma-separated items of all header fields with this name.
-fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
-    let named = fields
-        .iter()
-        .filter(|field| field.name.eq_ignore_ascii_case(name));
-    named.flat_map(|field| list_items(field.value))
 }
 
 #[cfg(test)]

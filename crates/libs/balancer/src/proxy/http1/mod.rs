@@ -99,12 +99,6 @@ impl Http1 {
         self.reader.is_open(&mut Context::from_waker(Waker::noop()))
     }
 
-    /// Like `is_open`, for the task that is about to send a request. Registering that task's own
-    /// waker saves replacing it when the task waits for the response.
-    pub async fn is_open_for_task(&mut self) -> bool {
-        poll_fn(|context| Poll::Ready(self.reader.is_open(context))).await
-    }
-
     /// Sends a request, and waits for the head of the response. To save an allocation, the
     /// response's headers reuse the memory of the request's headers.
     ///
@@ -115,7 +109,11 @@ impl Http1 {
         request: &mut Request<RequestBody>,
         interim: &Interim<'_>,
     ) -> Result<Response<()>, Http1Error> {
-        let mut writer = self.writer.take().ok_or(Http1Error::Closed)?;
+        // This check also makes the next bytes from the instance wake the calling task.
+        let is_open = poll_fn(|context| Poll::Ready(self.reader.is_open(context))).await;
+        let Some(mut writer) = self.writer.take().filter(|_| is_open) else {
+            return Err(Http1Error::NotSent);
+        };
         let body_format = writer.begin(request);
         self.client = interim.link().cloned();
         let Http1 {
@@ -135,17 +133,16 @@ impl Http1 {
             let must_close = client
                 .as_deref()
                 .is_some_and(Http1Link::should_forward_close);
-            let sent = if request.method().is_idempotent() && !must_close {
+            if request.method().is_idempotent() && !must_close {
                 writer.send_in_batch().await;
-                Ok(())
-            } else {
-                writer.flush().await
-            };
-            // Read the response even if the write fails, because an instance that has stopped
-            // reading may still have sent an error response.
-            if sent.is_ok() {
+                writer_slot.replace(Some(writer));
+                // No response can arrive before the batch has left, so reading now is pointless.
+                next_wakeup().await;
+            } else if writer.flush().await.is_ok() {
                 writer_slot.replace(Some(writer));
             }
+            // Read the response even if the write fails, because an instance that has stopped
+            // reading may still have sent an error response.
             return reader.head(request, on_interim, on_wait).await;
         }
 
@@ -235,6 +232,18 @@ impl Http1 {
         let instance = tokio::io::join(unread.chain(reading), writer.upgrade());
         tunnel::carry(client, (instance, self.probe.clone())).await;
     }
+}
+
+/// Waits until the calling task is polled again. The caller must have arranged for a wakeup.
+fn next_wakeup() -> impl Future<Output = ()> {
+    let mut has_waited = false;
+    poll_fn(move |_| {
+        if has_waited {
+            return Poll::Ready(());
+        }
+        has_waited = true;
+        Poll::Pending
+    })
 }
 
 /// Does what is left to do for a request while its response is awaited: sends the bytes that a

@@ -151,7 +151,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame<Bytes>>, Http1Error>> {
         loop {
-            let frame = self.framing.take(&mut self.unread, LineEnds::Lenient)?;
+            let frame = self
+                .framing
+                .take(&mut self.unread, LineEnds::Lenient, self.fields_max)?;
             let is_body_complete = self.bytes_left() == Some(0);
             if frame.is_some() || is_body_complete {
                 return Poll::Ready(Ok(frame));

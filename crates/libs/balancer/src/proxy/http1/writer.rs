@@ -16,12 +16,9 @@ use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use super::body_format::{BodyFormat, WrongLength};
 use super::error::Http1Error;
 use super::fields::{put_field, put_length};
-use crate::proxy::shared_stream::SharedStream;
+use crate::proxy::shared_stream::{SharedStream, WRITE_BYTES_MIN};
 use crate::proxy::tls::InstanceStream;
 use crate::proxy::upload::RequestBody;
-
-/// Body frames that have already arrived are combined into writes of at least this size.
-const WRITE_BYTES_MIN: usize = 8 << 10;
 
 pub struct Writer {
     stream: SharedStream<InstanceStream>,

@@ -9,7 +9,7 @@
 //! - `RequestResult`: is the instance to blame?
 //! - `Failure`: what is the request's observer told?
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::task::yield_now;
@@ -28,6 +28,7 @@ pub struct Attempt<'a> {
     pub upstreams: &'a Upstreams,
     pub settings: &'a LoadBalancer,
     pub address: &'a str,
+    pub began_at: Instant,
     /// Sends interim (1xx) responses to the client, and gives access to the client's connection.
     pub interim: &'a Interim<'a>,
 }
@@ -76,15 +77,21 @@ impl Attempt<'_> {
     ) -> Result<Response<InstanceBody>, AttemptError> {
         let wants_http2 = request.version() == Version::HTTP_2;
         let is_idempotent = is_idempotent(request);
-        let take_idle = || self.upstreams.take(self.address, wants_http2);
-        let mut idle_connection = dedicated.or_else(take_idle);
+        let take_idle = |now| self.upstreams.take(self.address, wants_http2, now);
+        let mut now = self.began_at;
+        let mut idle_connection = dedicated.or_else(|| take_idle(now));
         loop {
             let is_reused = idle_connection.is_some();
             let connection = match idle_connection {
                 Some(connection) => connection,
-                // The future is boxed, so that only requests that connect need the memory for a TLS
-                // handshake.
-                None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
+                None => {
+                    // The future is boxed, so that only requests that connect need the memory for a
+                    // TLS handshake.
+                    let connecting = Box::pin(self.upstreams.connect(self.address, wants_http2));
+                    let connection = connecting.await?;
+                    now = Instant::now();
+                    connection
+                }
             };
             let is_reused_http1 = is_reused && !wants_http2;
             if is_reused_http1 && !is_idempotent {
@@ -101,7 +108,7 @@ impl Attempt<'_> {
                     Err(error) => error,
                 },
                 // The timeout restarts whenever a part of the request's body is forwarded.
-                () = body.silence(response_timeout, &self.upstreams.response_timers) => {
+                () = body.silence(now.into(), response_timeout, &self.upstreams.response_timers) => {
                     return Err(AttemptError::timeout(&body, wants_http2, response_timeout));
                 }
             };
@@ -116,14 +123,15 @@ impl Attempt<'_> {
             }
 
             // Choose the connection for the next try. `None` means that a new one is opened.
+            now = Instant::now();
             let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
                 // The instance sent GOAWAY without processing this request. A limit on these
                 // retries would fail a burst of requests to an instance that takes only a few on
                 // each connection. They make progress, because `GoneAway` means that the instance
                 // has accepted some request.
-                SendError::GoneAway(_) => take_idle(),
-                SendError::NotSent if is_reused => take_idle(),
+                SendError::GoneAway(_) => take_idle(now),
+                SendError::NotSent if is_reused => take_idle(now),
                 // The other idle connections are probably closed too, so open a new one.
                 SendError::Broken(_) if may_resend_if_broken => None,
                 error => return Err(error.into()),
@@ -140,6 +148,7 @@ impl Attempt<'_> {
 
 impl AttemptError {
     /// Describes a timeout, and blames it on the client if the instance was waiting for the body.
+    #[cold]
     pub fn timeout(body: &RequestBody, wants_http2: bool, time: Duration) -> AttemptError {
         let is_client_slow = body.waits_for_client() && !body.is_complete();
         // A request over HTTP/2 gets 504 even if its client is slow, because it may be gRPC. A gRPC
@@ -168,6 +177,7 @@ impl AttemptError {
 }
 
 impl From<ConnectError> for AttemptError {
+    #[cold]
     fn from(error: ConnectError) -> AttemptError {
         let (cause, blame) = match error {
             ConnectError::Unreachable(..) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
@@ -184,6 +194,7 @@ impl From<ConnectError> for AttemptError {
 }
 
 impl From<SendError> for AttemptError {
+    #[cold]
     fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
         let not_blamed = None;

@@ -133,14 +133,9 @@ impl Delivery<'_> {
                     now = services::now();
                 }
             }
-            tracing::debug!(
-                request = self.progress.number,
-                service = service.name,
-                instance = target.instance.id,
-                address = target.instance.address,
-                is_retry,
-                "sending the request to an instance"
-            );
+            if self.progress.number.is_some() {
+                self.log_sending(target, is_retry);
+            }
             let saved_headers = self.save_headers(request, is_http1);
             let result = self.attempt(request, target, login_connection, now).await;
             let will_retry = self.claim_retry(&result, request, attempts);
@@ -174,6 +169,18 @@ impl Delivery<'_> {
     }
 
     #[cold]
+    fn log_sending(&self, target: &Target, is_retry: bool) {
+        tracing::debug!(
+            request = self.progress.number,
+            service = self.route.service.name,
+            instance = target.instance.id,
+            address = target.instance.address,
+            is_retry,
+            "sending the request to an instance"
+        );
+    }
+
+    #[cold]
     fn log_attempt(&self, target: &Target, result: &AttemptResult, will_retry: bool) {
         let request = self.progress.number;
         let instance = &*target.instance.id;
@@ -197,6 +204,7 @@ impl Delivery<'_> {
     /// Returns true if a retry goes to an instance that was already tried, and the route has a
     /// retry policy. Without one, an instance is tried again only after it has turned an HTTP/2
     /// stream away, and there is no delay.
+    #[cold]
     fn needs_back_off(&self, target: &Target, attempts: &Attempts) -> bool {
         self.policy().is_some() && attempts.tried.contains(&target.instance.id)
     }
@@ -219,6 +227,7 @@ impl Delivery<'_> {
     }
 
     /// Converts the error of the last attempt to the error that the client gets.
+    #[cold]
     fn error_for_client(&self, error: AttemptError, address: &str) -> Refusal {
         let AttemptError {
             cause,
@@ -314,6 +323,7 @@ impl Delivery<'_> {
             upstreams,
             settings,
             address,
+            began_at: services::instant_of(sent_at),
             interim,
         };
         let sent = {

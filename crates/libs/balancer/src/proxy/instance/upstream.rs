@@ -64,7 +64,7 @@ impl Upstreams {
     }
 
     /// Takes an open connection that can carry a request, if there is one.
-    pub fn take(&self, address: &str, wants_http2: bool) -> Option<Connection> {
+    pub fn take(&self, address: &str, wants_http2: bool, now: Instant) -> Option<Connection> {
         let mut by_address = self.by_address.borrow_mut();
         let Upstream { idle, http2 } = by_address.get_mut(address)?;
         if wants_http2 {
@@ -72,7 +72,6 @@ impl Upstreams {
         }
         // Prefer the most recently used connection. Skip any that is still uploading the body of
         // its previous request, which can outlast the response.
-        let now = Instant::now();
         let idle_timeout = self.dialer.limits.instance_idle_timeout;
         let position = idle.iter().rposition(|kept| {
             kept.connection.can_send_next()
@@ -178,11 +177,9 @@ impl Connection {
                 return Ok(response.map(|body| InstanceBody::Http2(body.into())));
             }
         };
-        if !connection.is_open_for_task().await {
-            return Err(SendError::NotSent);
-        }
         match connection.send(request, interim).await {
             Ok(head) => Ok(head.map(|()| InstanceBody::Http1(connection))),
+            Err(Http1Error::NotSent) => Err(SendError::NotSent),
             Err(error @ Http1Error::RequestBody) => Err(SendError::Client(error.into())),
             Err(error @ (Http1Error::Closed | Http1Error::Io(_))) => {
                 Err(SendError::Broken(error.into()))

@@ -184,6 +184,7 @@ fn ask_handler<'a>(
 
 /// Tells the connection's handler about a request that the proxy answers without routing it. The
 /// handler may return an observer, which is then notified of the response.
+#[cold]
 fn report_undecided(head: &mut Parts, context: RequestContext<'_>) {
     if let Some(handler) = &context.client.handler
         && let Some(exchange) = handler.clone().observe(head)

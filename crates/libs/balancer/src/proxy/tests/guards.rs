@@ -211,3 +211,18 @@ fn a_client_learns_which_protocol_an_instance_requires() {
     assert!(response.contains("upgrade: websocket\r\n"), "{response}");
     assert!(response.contains("connection: upgrade\r\n"), "{response}");
 }
+
+#[test]
+fn a_tls_client_that_sends_no_request_is_told_of_the_close() {
+    let (of_clients, of_instances) = tls();
+    let settings = with_limits(Limits {
+        idle_timeout: Duration::from_millis(100),
+        ..Limits::default()
+    });
+    let world = World::with_tls(settings, &of_clients, Vec::new());
+    let config = of_instances.of_instances.unwrap();
+    let connection = rustls::ClientConnection::new(config, "web.test".try_into().unwrap());
+    let mut client = rustls::StreamOwned::new(connection.unwrap(), world.connect());
+    // Without TLS's `close_notify`, the read would fail.
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
+}

@@ -12,11 +12,14 @@ mod queue;
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::SendFlags;
+use rustix::net::{RecvFlags, SendFlags};
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{Interest, ReadBuf};
+use tokio::net::TcpStream;
 
 #[cfg(linux_forms)]
 use self::info::Gauge;
@@ -43,6 +46,54 @@ pub fn try_send(socket: &impl AsFd, bytes: &[u8]) -> io::Result<Option<usize>> {
         Err(Errno::WOULDBLOCK) => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Reads from a socket like tokio's `poll_read`, but bypasses the C library as [`try_send`] does.
+///
+/// # Errors
+/// If the connection is broken.
+#[inline]
+pub fn poll_receive(
+    stream: &TcpStream,
+    context: &mut Context<'_>,
+    buffer: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    loop {
+        ready!(stream.poll_read_ready(context))?;
+        let mut has_received = false;
+        // The error `WouldBlock` makes tokio wait for the socket's next event.
+        let result = stream.try_io(Interest::READABLE, || {
+            let received_bytes = receive(stream, buffer)?;
+            has_received = true;
+            // If data has arrived but leaves room in the buffer, then the socket has no more.
+            if received_bytes > 0 && buffer.remaining() > 0 {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            Ok(())
+        });
+        match result {
+            _ if has_received => return Poll::Ready(Ok(())),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            result => return Poll::Ready(result),
+        }
+    }
+}
+
+/// Appends the bytes that have arrived to `buffer`, and returns their number.
+#[expect(
+    unsafe_code,
+    reason = "filling the buffer with zeros first would be slow"
+)]
+#[inline]
+fn receive(stream: &TcpStream, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
+    // SAFETY: `recv` writes only initialized bytes to this slice.
+    let space = unsafe { buffer.unfilled_mut() };
+    let ((received, _), _) = rustix::net::recv(stream, space, RecvFlags::empty())?;
+    let received_bytes = received.len();
+    // SAFETY: `recv` has initialized this many bytes at the start of the unfilled part.
+    unsafe { buffer.assume_init(received_bytes) };
+    buffer.advance(received_bytes);
+    Ok(received_bytes)
 }
 
 /// Inspects a TCP socket without owning it. An observer is valid only while its socket is open.
@@ -218,6 +269,10 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::io::Write as _;
+
+    use futures_util::FutureExt as _;
     use socket2::{Domain, Socket, Type};
 
     use super::*;
@@ -236,6 +291,35 @@ mod tests {
             .unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert!(!is_client_gone(&error));
+    }
+
+    #[tokio::test]
+    async fn receiving_yields_all_bytes_and_then_the_end_for_any_size_of_buffer() {
+        for buffer_bytes in [1, 3, 6, 100] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            let stream = TcpStream::connect(address).await.unwrap();
+            let (mut peer, _) = listener.accept().unwrap();
+            let mut space = vec![0; buffer_bytes];
+            let mut receive = async || {
+                let mut buffer = ReadBuf::new(&mut space);
+                let receiving = poll_fn(|context| poll_receive(&stream, context, &mut buffer));
+                receiving.await.unwrap();
+                buffer.filled().to_vec()
+            };
+
+            for message in [b"before", b"after."] {
+                assert_eq!(receive().now_or_never(), None);
+                peer.write_all(message).unwrap();
+                let mut received = Vec::new();
+                while received.len() < message.len() {
+                    received.extend(receive().await);
+                }
+                assert_eq!(received, message);
+            }
+            drop(peer);
+            assert_eq!(receive().await, b"");
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use httparse::{Header, ParserConfig};
 use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderMap, HeaderValue, TE, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode, Uri, Version};
+use hyper::{Method, StatusCode, Uri, Version};
 
 use super::response::Recipient;
 use crate::proxy::head::headers::{has_item, list_items};
@@ -20,8 +20,8 @@ use crate::request_lines::Reader;
 /// The longest request target that the type `Uri` can hold.
 const TARGET_BYTES_MAX: usize = 65_534;
 
-pub struct RequestHead {
-    pub parts: Parts,
+/// What the head of a request means for its connection.
+pub struct RequestTerms {
     /// How the end of the request's body is found.
     pub framing: Framing,
     pub recipient: Recipient,
@@ -52,6 +52,8 @@ pub enum InvalidHead {
 #[derive(Default)]
 struct Announcements {
     length: Option<u64>,
+    /// True if there is a `Content-Length`, even one that is ignored.
+    has_length: bool,
     /// `None` without `Transfer-Encoding`. Otherwise, whether its last coding is `chunked`.
     is_chunked: Option<bool>,
     wants_close: bool,
@@ -83,17 +85,17 @@ impl From<httparse::Error> for InvalidHead {
     }
 }
 
-/// Parses the head in `bytes`, or returns `None` if they are only the start of one. The request's
-/// headers reuse the memory of `spare_headers`, which must be empty.
+/// Parses the head in `bytes` into `parts`, which must be empty. Returns `None`, and leaves `parts`
+/// empty, if the bytes are only the start of a head.
 ///
 /// # Errors
 /// Fails if the head is invalid, or does not determine the length of the body.
 #[inline]
 pub fn parse(
     bytes: Bytes,
-    spare_headers: &mut HeaderMap,
+    parts: &mut Parts,
     fields_max: usize,
-) -> Result<Option<RequestHead>, InvalidHead> {
+) -> Result<Option<RequestTerms>, InvalidHead> {
     // Percent-encode the characters that `Uri` rejects but other servers accept, such as quotes.
     let bytes = Reader::Proxy.encode_head(&bytes).map_or(bytes, Bytes::from);
     let mut space = FieldSpace::new();
@@ -113,7 +115,6 @@ pub fn parse(
         return Err(InvalidHead::TargetTooLong);
     }
 
-    let (mut parts, ()) = Request::new(()).into_parts();
     parts.method = Method::from_bytes(method.as_bytes()).map_err(|_| httparse::Error::Token)?;
     parts.uri = Uri::from_maybe_shared(bytes.slice_ref(target.as_bytes()))
         .map_err(|_| InvalidHead::Target)?;
@@ -122,7 +123,6 @@ pub fn parse(
     if is_http10 {
         parts.version = Version::HTTP_10;
     }
-    std::mem::swap(&mut parts.headers, spare_headers);
     let announced = add_fields(parsed.headers, &bytes, &mut parts.headers)?;
 
     let framing = match announced.is_chunked {
@@ -132,7 +132,7 @@ pub fn parse(
     };
     // With both `Content-Length` and `Transfer-Encoding`, the chunks decide. A proxy in front of
     // this one may have used the length instead, so no further request is read.
-    let has_two_lengths = announced.is_chunked.is_some() && announced.length.is_some();
+    let has_two_lengths = announced.is_chunked.is_some() && announced.has_length;
     if has_two_lengths {
         parts.headers.remove(CONTENT_LENGTH);
     }
@@ -143,11 +143,7 @@ pub fn parse(
         accepts_trailers: announced.accepts_trailers,
         keeps_alive: is_persistent && !announced.wants_close && !has_two_lengths,
     };
-    Ok(Some(RequestHead {
-        parts,
-        framing,
-        recipient,
-    }))
+    Ok(Some(RequestTerms { framing, recipient }))
 }
 
 /// Adds fields that were parsed from `source` to `headers`, and returns what they announce.
@@ -162,6 +158,11 @@ fn add_fields(
         // httparse has already checked the characters of the name.
         let name = names::parse(field.name).map_err(|_| InvalidHead::NameTooLong)?;
         if name == CONTENT_LENGTH {
+            announced.has_length = true;
+            // After `Transfer-Encoding`, the length has no meaning, so it need not be valid.
+            if announced.is_chunked.is_some() {
+                continue;
+            }
             let length = parse_length(field.value).ok_or(InvalidHead::Length)?;
             match announced.length.replace(length) {
                 None => {}

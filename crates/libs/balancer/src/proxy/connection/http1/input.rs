@@ -12,12 +12,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use hyper::HeaderMap;
 use hyper::body::Frame;
+use hyper::http::request::Parts;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_os::net::end_of_input::allow_missing_close_notify;
 
-use super::head::{self, InvalidHead, RequestHead};
+use super::head::{self, InvalidHead, RequestTerms};
 use crate::limits::Limits;
 use crate::proxy::http1::framing::{Framing, LineEnds};
 
@@ -144,21 +144,17 @@ impl SharedInput {
         }))
     }
 
-    /// Takes the head of the next request, if it is complete. The request's headers reuse the
-    /// memory of `spare_headers`.
+    /// Takes the head of the next request, if it is complete, and stores it in the empty `parts`.
     ///
     /// # Errors
     /// Fails if the input is not the start of a valid request.
     #[inline]
-    pub fn take_head(
-        &self,
-        spare_headers: &mut HeaderMap,
-    ) -> Result<Option<RequestHead>, InvalidRequest> {
+    pub fn take_head(&self, parts: &mut Parts) -> Result<Option<RequestTerms>, InvalidRequest> {
         let input = &mut *self.0.borrow_mut();
         // Some clients send an empty line after a body.
         input.unread.advance(empty_lines_bytes(&input.unread));
         let wants_only_head = input.unread.starts_with(b"HEAD ");
-        input.take_head(spare_headers).map_err(|reason| {
+        input.take_head(parts).map_err(|reason| {
             input.position = Position::Unknown;
             InvalidRequest {
                 reason,
@@ -223,10 +219,7 @@ impl SharedInput {
 
 impl Input {
     #[inline]
-    fn take_head(
-        &mut self,
-        spare_headers: &mut HeaderMap,
-    ) -> Result<Option<RequestHead>, InvalidHead> {
+    fn take_head(&mut self, parts: &mut Parts) -> Result<Option<RequestTerms>, InvalidHead> {
         if self.unread.is_empty() {
             self.reset_buffer();
             return Ok(None);
@@ -234,10 +227,10 @@ impl Input {
         if let Some(length) = head_length(&self.unread, self.searched_bytes) {
             self.searched_bytes = 0;
             let bytes = self.unread.split_to(length).freeze();
-            let head = head::parse(bytes, spare_headers, self.fields_max)?;
+            let terms = head::parse(bytes, parts, self.fields_max)?;
             // The empty line has arrived, so a head that is still incomplete is invalid.
-            return match head {
-                Some(head) => Ok(Some(head)),
+            return match terms {
+                Some(terms) => Ok(Some(terms)),
                 None => Err(httparse::Error::NewLine.into()),
             };
         }
@@ -250,7 +243,7 @@ impl Input {
         if self.unread.len() <= CHECKED_START_BYTES_MAX {
             // Parse only to find an error early.
             let start = Bytes::copy_from_slice(&self.unread);
-            head::parse(start, spare_headers, self.fields_max)?;
+            head::parse(start, parts, self.fields_max)?;
         }
         Ok(None)
     }
@@ -275,7 +268,9 @@ impl Http1Body {
             return Poll::Ready(None);
         }
         let input = &mut *self.input.0.borrow_mut();
-        let taken = self.framing.take(&mut input.unread, LineEnds::Strict);
+        let taken = self
+            .framing
+            .take(&mut input.unread, LineEnds::Strict, input.fields_max);
         wake(&mut input.connection_task);
         let is_complete = self.is_complete();
         if is_complete {

@@ -21,15 +21,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper::Response;
 use hyper::body::Body;
-use hyper::{HeaderMap, Response};
+use hyper::http::request::Parts;
 use tokio::task::coop::consume_budget;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::error::ConnectionError;
-use self::head::RequestHead;
+use self::head::RequestTerms;
 pub use self::input::Http1Body;
 use self::input::{InvalidRequest, SharedInput};
 use self::response::{AfterResponse, Recipient};
@@ -38,7 +39,8 @@ pub use self::upgraded::Upgraded;
 use super::client::ClientRequest;
 use super::{Client, Http1Link, InterimChannel, until_end};
 use crate::proxy::body::{ResponseBody, WatchedBody, Watchers};
-use crate::proxy::head::headers::clean_trailers;
+use crate::proxy::head::headers::clean_response_trailers;
+use crate::proxy::head::prepare::empty_head;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::http1::body_format::BodyFormat;
 use crate::proxy::instance::errors::BoxError;
@@ -55,8 +57,9 @@ struct Connection {
     /// Must be dropped before `transport`, which closes the socket.
     reset_on_drop: ResetOnDrop,
     transport: Transport,
-    /// The emptied header map of the last response, whose memory the next request reuses.
-    spare_headers: HeaderMap,
+    /// Receives the head of each request, until the worker takes it out. Between requests it is
+    /// empty, and its header map has the memory of the last response's headers.
+    request_head: Parts,
 }
 
 /// Makes a connection end with a TCP reset while it is armed. If nothing but the close marks the
@@ -87,12 +90,12 @@ pub async fn serve(
             is_armed: false,
         },
         transport: Transport::new(stream, link.clone(), input.clone(), &client.limits),
-        spare_headers: HeaderMap::new(),
+        request_head: empty_head(),
     };
-    // In this task, each step of a request would pass through `until_end` and all its callers,
-    // which costs about 2 % of the CPU time.
+    // The requests get a task of their own. Otherwise, each of their wakeups would also poll
+    // `until_end` and all its callers, which costs about 2 % of the CPU time.
     let requests = AbortOnDropHandle::new(spawn_local(connection.run()));
-    let is_delivering = |_since_shutdown: Duration| link.is_draining.get();
+    let is_delivering = |_since_shutdown: Duration| link.is_delivering.get();
     // Do not close an idle HTTP/1 connection because of its age: the client might just be sending a
     // request that it cannot retry. Instead, the next response has `Connection: close`.
     let never_retired = pending();
@@ -119,9 +122,9 @@ impl Connection {
         let mut answered_early_at = None;
         loop {
             let is_ending = || self.client.is_ending.get();
-            let next = self.transport.next_head(&mut self.spare_headers, is_ending);
+            let next = self.transport.next_head(&mut self.request_head, is_ending);
             let after_response = match next.await? {
-                Next::Request(head) => self.answer(head).await?,
+                Next::Request(terms) => self.answer(terms).await?,
                 Next::Invalid(invalid) => Box::pin(self.refuse(invalid)).await?,
                 Next::End => break,
             };
@@ -157,15 +160,14 @@ impl Connection {
     }
 
     /// Gets the response to one request, and sends it.
-    async fn answer(&mut self, head: RequestHead) -> Result<AfterResponse, ConnectionError> {
+    async fn answer(&mut self, terms: RequestTerms) -> Result<AfterResponse, ConnectionError> {
         // The request counts as open until this guard is dropped.
         let open_request = ClientRequest::begin(&self.client);
         let client = &open_request.0;
-        let RequestHead {
-            parts,
+        let RequestTerms {
             framing,
             mut recipient,
-        } = head;
+        } = terms;
         let body = match self.input.begin_body(framing) {
             // Each arriving part of the body updates `last_at`, from which the idle timeout counts.
             Some(body) => RequestBody::new(Source::Http1(body), &client.limits, &client.last_at),
@@ -179,7 +181,8 @@ impl Connection {
             ..
         } = {
             let channel = InterimChannel::Http1(&self.link);
-            let mut answering = pin!(self.worker.answer(parts, body, client, channel));
+            let head = &mut self.request_head;
+            let mut answering = pin!(self.worker.answer(head, body, client, channel));
             self.transport
                 .wait_for(|context| answering.as_mut().poll(context))
                 .await?
@@ -245,7 +248,7 @@ impl Connection {
         let (format, after_response) =
             response::put_head(&head, length, recipient, &mut self.transport.output());
         head.headers.clear();
-        self.spare_headers = head.headers;
+        self.request_head.headers = head.headers;
         self.reset_on_drop.is_armed = matches!(format, BodyFormat::UntilClose);
         self.send_body(&mut body, format, watchers).await?;
         Ok(after_response)
@@ -284,7 +287,7 @@ impl Connection {
                 Ok(data) => data,
                 // `into_data` hands the frame back if it holds trailers, which end the body.
                 Err(frame) => {
-                    trailers = frame.into_trailers().ok().map(clean_trailers);
+                    trailers = frame.into_trailers().ok().map(clean_response_trailers);
                     break;
                 }
             };

@@ -3,12 +3,18 @@
 
 use std::task::Waker;
 
-use hyper::StatusCode;
+use futures_util::FutureExt as _;
+use hyper::{HeaderMap, StatusCode};
 use proptest::prelude::*;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::yield_now;
 
 use super::input::Received;
 use super::*;
 use crate::limits::Limits;
+use crate::proxy::batch;
+use crate::proxy::head::headers::clean_request_trailers;
+use crate::proxy::socket::Socket;
 
 /// Describes the requests in `bytes`, which arrive in parts of this size.
 fn read(bytes: &[u8], part_bytes: usize) -> String {
@@ -26,14 +32,15 @@ fn read(bytes: &[u8], part_bytes: usize) -> String {
 
     let mut text = String::new();
     loop {
-        let head = match input.take_head(&mut HeaderMap::new()) {
-            Ok(Some(head)) => head,
+        let mut head = empty_head();
+        let terms = match input.take_head(&mut head) {
+            Ok(Some(terms)) => terms,
             Ok(None) if read_more(context) => continue,
             Ok(None) => return text,
             Err(invalid) => return text + invalid.reason.status().as_str(),
         };
-        text += &format!("{} {} [", head.parts.method, head.parts.uri);
-        let mut body = input.begin_body(head.framing);
+        text += &format!("{} {} [", head.method, head.uri);
+        let mut body = input.begin_body(terms.framing);
         while let Some(open_body) = &mut body {
             match open_body.poll_frame(context) {
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
@@ -46,7 +53,7 @@ fn read(bytes: &[u8], part_bytes: usize) -> String {
             }
         }
         text += "] ";
-        if !head.recipient.keeps_alive {
+        if !terms.recipient.keeps_alive {
             return text + "closed";
         }
     }
@@ -92,6 +99,10 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "PUT / HTTP/1.1|Content-Length: 1|Transfer-Encoding: chunked||1|a|0||GET / HTTP/1.1||",
+        "PUT / [a] closed",
+    ),
+    (
+        "PUT / HTTP/1.1|Transfer-Encoding: chunked|Content-Length: x||1|a|0||GET / HTTP/1.1||",
         "PUT / [a] closed",
     ),
     (
@@ -144,9 +155,67 @@ fn heads_chunk_extensions_and_trailers_have_a_limit() {
 fn no_request_follows_a_body_that_was_dropped_before_its_end() {
     let request = bytes_of("PUT / HTTP/1.1|Content-Length: 18||GET / HTTP/1.1||");
     let input = SharedInput::new(&request, &Limits::default());
-    let head = input.take_head(&mut HeaderMap::new()).unwrap().unwrap();
-    drop(input.begin_body(head.framing));
+    let terms = input.take_head(&mut empty_head()).unwrap().unwrap();
+    drop(input.begin_body(terms.framing));
     assert!(input.has_lost_track() && !input.has_next_request_begun());
+}
+
+#[test]
+fn a_raised_limit_for_headers_also_applies_to_trailers() {
+    let fields = "A: b|".repeat(150);
+    let request = bytes_of(&format!(
+        "PUT / HTTP/1.1|Transfer-Encoding: chunked||0|{fields}|"
+    ));
+    for (max_headers, is_accepted) in [(100, false), (150, true)] {
+        let limits = Limits {
+            max_headers,
+            ..Limits::default()
+        };
+        let input = SharedInput::new(&request, &limits);
+        let terms = input.take_head(&mut empty_head()).unwrap().unwrap();
+        let mut body = input.begin_body(terms.framing).unwrap();
+        let frame = body.poll_frame(&Context::from_waker(Waker::noop()));
+        assert_eq!(matches!(frame, Poll::Ready(Some(Ok(_)))), is_accepted);
+    }
+}
+
+#[test]
+fn a_response_keeps_the_trailers_that_only_a_request_must_not_have() {
+    let trailers = header_map(&["x-forwarded-for: a", "set-cookie: b", "te: c"]);
+    assert!(clean_request_trailers(trailers.clone()).is_empty());
+    let kept = header_map(&["x-forwarded-for: a"]);
+    assert_eq!(clean_response_trailers(trailers), kept);
+}
+
+#[tokio::test(flavor = "local")]
+async fn a_response_that_its_batch_cannot_send_still_counts_as_being_delivered() {
+    spawn_local(batch::send_batches());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let _client_that_never_reads = TcpStream::connect(address).await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    let limits = Limits::default();
+    let socket = Socket::new(stream, limits.dead_peer_timeout, None);
+    let link = Rc::<Http1Link>::default();
+    let input = SharedInput::new(b"GET /incomplete", &limits);
+    let mut transport = Transport::new(ClientStream::Left(socket), link.clone(), input, &limits);
+
+    // Send short responses until the socket has no room for the end of one.
+    while transport.output().is_empty() {
+        assert!(!link.is_delivering.get());
+        transport.output().resize(4000, b'a');
+        transport.end_response().await.unwrap();
+        // The batch's task is ready to run, so it runs before this one continues.
+        yield_now().await;
+        let mut head = empty_head();
+        assert!(
+            transport
+                .next_head(&mut head, || true)
+                .now_or_never()
+                .is_none()
+        );
+    }
+    assert!(link.is_delivering.get());
 }
 
 proptest! {
@@ -166,7 +235,7 @@ proptest! {
 /// the form `name: value`.
 fn respond(request: &str, status: u16, headers: &[&str], length: Option<u64>) -> String {
     let request = bytes_of(&format!("{request}||")).into();
-    let parsed = head::parse(request, &mut HeaderMap::new(), 10);
+    let parsed = head::parse(request, &mut empty_head(), 10);
     let recipient = parsed.unwrap().unwrap().recipient;
     let (mut head, ()) = Response::new(()).into_parts();
     head.status = StatusCode::from_u16(status).unwrap();

@@ -8,23 +8,21 @@ use std::io;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use hyper::HeaderMap;
+use hyper::http::request::Parts;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::error::ConnectionError;
 use super::half_close::HalfCloseTimer;
-use super::head::RequestHead;
+use super::head::RequestTerms;
 use super::input::{InvalidRequest, Received, SharedInput};
 use super::upgraded::Upgraded;
 use crate::limits::Limits;
 use crate::proxy::connection::Http1Link;
-use crate::proxy::shared_stream::SharedStream;
+use crate::proxy::shared_stream::{SharedStream, WRITE_BYTES_MIN};
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::DISCARD_SILENCE_MAX;
 
-/// Output is collected until there is this much of it, or until no more is ready.
-const WRITE_BYTES_MIN: usize = 8 << 10;
 const DISCARD_BUFFER_BYTES: usize = 8 << 10;
 
 pub struct Transport {
@@ -36,7 +34,7 @@ pub struct Transport {
 
 /// What a client sends after its previous request.
 pub enum Next {
-    Request(RequestHead),
+    Request(RequestTerms),
     Invalid(InvalidRequest),
     /// No more requests will come.
     End,
@@ -57,21 +55,22 @@ impl Transport {
         }
     }
 
-    /// Waits for the head of the next request. There is none if the client closes the connection,
-    /// or if `is_ending` returns true before the request has begun to arrive.
+    /// Waits for the head of the next request, and stores it in the empty `parts`. There is no next
+    /// request if the client closes the connection, or if `is_ending` returns true before the
+    /// request has begun to arrive.
     ///
     /// # Errors
     /// Fails if the connection is broken.
     pub fn next_head(
         &mut self,
-        spare_headers: &mut HeaderMap,
+        parts: &mut Parts,
         is_ending: impl Fn() -> bool,
     ) -> impl Future<Output = io::Result<Next>> {
         poll_fn(move |context| {
             self.keep_sending(context)?;
             loop {
-                match self.input.take_head(spare_headers) {
-                    Ok(Some(head)) => return Poll::Ready(Ok(Next::Request(head))),
+                match self.input.take_head(parts) {
+                    Ok(Some(terms)) => return Poll::Ready(Ok(Next::Request(terms))),
                     Err(invalid) => return Poll::Ready(Ok(Next::Invalid(invalid))),
                     Ok(None) => {}
                 }
@@ -129,6 +128,7 @@ impl Transport {
     /// Continues to send an earlier response that its batch could not send in full.
     fn keep_sending(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let _is_sent = self.stream.poll_sent(context)?;
+        self.link.is_delivering.set(self.stream.is_blocked());
         Ok(())
     }
 
@@ -248,9 +248,9 @@ impl Transport {
         let may_be_sending = self.input.has_lost_track() || self.input.has_next_request_begun();
         let reading = self.stream.clone();
         let shut_down = async {
-            self.link.is_draining.set(true);
+            self.link.is_delivering.set(true);
             self.stream.shutdown().await?;
-            self.link.is_draining.set(false);
+            self.link.is_delivering.set(false);
             on_sent();
             Ok(())
         };
