@@ -68,9 +68,11 @@ impl Drop for Slot {
 }
 
 /// The limit that refuses a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectionLimit {
+    #[error("that address has reached limits.http_max_conns_per_client")]
     PerClient,
+    #[error("all clients together have as many as the limit of open files allows")]
     Total,
 }
 

@@ -3,8 +3,8 @@
 //!
 //! A runtime with work stealing would move a connection to another core on about half of its
 //! requests, and the connection's state and buffers would have to follow (ADR 33). Without work
-//! stealing, a slow handler delays the other connections of its thread. So long work must run
-//! elsewhere, and so do the tasks that a handler starts with `tribune_base::task::spawn`.
+//! stealing, a slow handler delays the other connections of its thread. A handler must therefore
+//! pass long work to another runtime. `tribune_base::task::spawn` starts its tasks on one.
 
 use std::io;
 use std::sync::Arc;
@@ -14,8 +14,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tribune_base::runtimes::{count_tasks_of, send_background_tasks_to};
 
-/// Limits the threads on a large machine, because each takes memory. Sixteen threads can answer
-/// about a million requests per second.
+/// Limits the threads on a large machine, because each takes memory.
 const THREADS_MAX: usize = 16;
 
 /// A set of threads for connections. They end when the last clone is dropped, and their tasks are
@@ -28,7 +27,7 @@ struct Threads {
     runtimes: Vec<Handle>,
     /// How many connections have been assigned to a thread.
     assigned_count: AtomicUsize,
-    _stop: DropGuard,
+    _stop: Option<DropGuard>,
 }
 
 impl ConnectionThreads {
@@ -38,28 +37,37 @@ impl ConnectionThreads {
     /// # Errors
     /// If the system runs out of threads or file descriptors.
     pub fn start(count: usize, background: &Handle) -> io::Result<ConnectionThreads> {
+        if count == 0 {
+            return Ok(ConnectionThreads::of_runtime(background.clone()));
+        }
         let stop = CancellationToken::new();
-        let mut threads = Threads {
-            runtimes: Vec::new(),
+        // If a thread fails to start, this guard stops the earlier ones.
+        let stop_guard = stop.clone().drop_guard();
+        let runtimes = (0..count.min(THREADS_MAX))
+            .map(|number| start_thread(number, background.clone(), stop.clone()))
+            .collect::<io::Result<_>>()?;
+        Ok(ConnectionThreads::new(runtimes, Some(stop_guard)))
+    }
+
+    /// Starts no thread, and leaves all connections to an existing runtime.
+    pub(crate) fn of_runtime(runtime: Handle) -> ConnectionThreads {
+        ConnectionThreads::new(vec![runtime], None)
+    }
+
+    fn new(runtimes: Vec<Handle>, stop: Option<DropGuard>) -> ConnectionThreads {
+        ConnectionThreads(Arc::new(Threads {
+            runtimes,
             assigned_count: AtomicUsize::new(0),
-            _stop: stop.clone().drop_guard(),
-        };
-        for number in 0..count.min(THREADS_MAX) {
-            let runtime = start_thread(number, background.clone(), stop.clone())?;
-            threads.runtimes.push(runtime);
-        }
-        if threads.runtimes.is_empty() {
-            threads.runtimes.push(background.clone());
-        }
-        Ok(ConnectionThreads(Arc::new(threads)))
+            _stop: stop,
+        }))
     }
 
     /// Returns the runtime that should serve a new connection. The threads take turns.
     #[expect(clippy::indexing_slicing, reason = "there is at least one runtime")]
-    pub(crate) fn assign(&self) -> Handle {
+    pub(crate) fn assign(&self) -> &Handle {
         let runtimes = &self.0.runtimes;
         let turn = self.0.assigned_count.fetch_add(1, Ordering::Relaxed);
-        runtimes[turn % runtimes.len()].clone()
+        &runtimes[turn % runtimes.len()]
     }
 }
 

@@ -29,7 +29,7 @@ pub const PIECES_MIN: usize = 32;
 
 /// Lists with more rows than this are encoded on a separate runtime, so that they do not hold up
 /// other requests. Encoding this many rows takes half a millisecond, which is an acceptable delay.
-pub const ROWS_QUICK_MAX: usize = 192;
+const ROWS_QUICK_MAX: usize = 192;
 
 /// The memory that a cached list item needs in addition to its JSON: its entry in the cache's map,
 /// and the pointers to the catalog rows that it was encoded from.
@@ -94,8 +94,8 @@ impl Fragments {
         should_cache: bool,
         has_room: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Bytes> {
-        let piece_count = pieces.len();
-        let cached = self.find_all(&pieces, layout);
+        let may_wait = !is_quick(&pieces);
+        let cached = self.find_all(&pieces, layout, may_wait);
 
         let mut parts = Vec::new();
         let mut new_fragments = Vec::new();
@@ -123,21 +123,21 @@ impl Fragments {
             }
         }
 
-        self.store(new_fragments, layout, piece_count);
+        self.store(new_fragments, layout, may_wait);
         Some(join_items(parts, layout))
     }
 
     /// Returns the cached JSON of each item, or `None` for an item that must be encoded.
-    fn find_all(&self, pieces: &[Piece], layout: Layout) -> Vec<Option<Bytes>> {
-        let Some(mut cache) = self.lock_for_list(pieces.len()) else {
+    fn find_all(&self, pieces: &[Piece], layout: Layout, may_wait: bool) -> Vec<Option<Bytes>> {
+        let Some(mut cache) = self.lock_for_list(may_wait) else {
             return vec![None; pieces.len()];
         };
         let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
         pieces.iter().map(find).collect()
     }
 
-    fn store(&self, fragments: Vec<Fragment>, layout: Layout, piece_count: usize) {
-        let Some(mut cache) = self.lock_for_list(piece_count) else {
+    fn store(&self, fragments: Vec<Fragment>, layout: Layout, may_wait: bool) {
+        let Some(mut cache) = self.lock_for_list(may_wait) else {
             return;
         };
         for fragment in fragments {
@@ -153,19 +153,25 @@ impl Fragments {
         self.lock().size()
     }
 
-    /// Locks the cache for a list with this many items. A short list does without the cache rather
-    /// than wait, because a long one may hold the lock for many milliseconds.
-    fn lock_for_list(&self, piece_count: usize) -> Option<MutexGuard<'_, FragmentCache>> {
-        if piece_count <= ROWS_QUICK_MAX {
-            self.0.try_lock().ok()
-        } else {
+    /// Locks the cache for a list. A quick list must not wait, and does without the cache instead,
+    /// because a long one may hold the lock for many milliseconds.
+    fn lock_for_list(&self, may_wait: bool) -> Option<MutexGuard<'_, FragmentCache>> {
+        if may_wait {
             Some(self.lock())
+        } else {
+            self.0.try_lock().ok()
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, FragmentCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns true if a list has so few rows that its connection's thread may encode it.
+pub fn is_quick(pieces: &[Piece]) -> bool {
+    let mut rows = pieces.iter().flat_map(Piece::rows);
+    rows.nth(ROWS_QUICK_MAX).is_none()
 }
 
 impl Piece {

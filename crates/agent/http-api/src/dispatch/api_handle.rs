@@ -58,7 +58,7 @@ impl ApiHandle {
         threads: ConnectionThreads,
         shutdown: CancellationToken,
     ) -> Task {
-        boxed(Server::new(self, limits, shutdown).run_on(listener, Some(threads)))
+        boxed(Server::new(self, limits, shutdown).run_on(listener, threads))
     }
 
     /// Answers a request that another part of this process makes directly, without an HTTP

@@ -173,34 +173,15 @@ impl RequestOutcomes {
     }
 
     pub fn count_lost_connection(&self, lost: &LostConnection) {
-        let (tracker, cause, error) = match lost {
-            LostConnection::OverLimit { limit, client } => {
-                let (tracker, reason) = match limit {
-                    ConnectionLimit::PerClient => (
-                        &self.client_limit,
-                        "that address has reached limits.http_max_conns_per_client",
-                    ),
-                    ConnectionLimit::Total => (
-                        &self.connections,
-                        "all clients together have as many as the limit of open files allows",
-                    ),
-                };
-                let client = client.ip().to_canonical();
-                let error = format!("refused an HTTP connection from {client}: {reason}");
-                (tracker, Cause::Overloaded, error)
-            }
-            LostConnection::NotAccepted(error) => (
-                &self.connections,
-                cause_of_io(error),
-                format!("cannot accept HTTP connections: {error}"),
-            ),
-            LostConnection::CertificateRefused { error, client } => {
-                let client = client.ip().to_canonical();
-                let error = format!("an HTTPS connection from {client} has failed: {error}");
-                (&self.handshakes, Cause::TlsFailed, error)
-            }
+        let (tracker, cause) = match lost {
+            LostConnection::OverLimit { limit, .. } => match limit {
+                ConnectionLimit::PerClient => (&self.client_limit, Cause::Overloaded),
+                ConnectionLimit::Total => (&self.connections, Cause::Overloaded),
+            },
+            LostConnection::NotAccepted(error) => (&self.connections, cause_of_io(error)),
+            LostConnection::CertificateRefused { .. } => (&self.handshakes, Cause::TlsFailed),
         };
-        tracker.failed(cause, &error);
+        tracker.failed(cause, &lost.to_string());
     }
 }
 

@@ -487,7 +487,7 @@ impl List {
     /// Encodes the list as a JSON response. A long list is encoded on a separate runtime, so that
     /// it does not hold up other requests.
     async fn reply(self, api: &Arc<Api>, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
-        if self.is_quick() {
+        if fragments::is_quick(&self.pieces) {
             return self.encode(api, transfer);
         }
         let task_api = api.clone();
@@ -495,15 +495,6 @@ impl List {
         api.long_work
             .run(async move { self.encode(&task_api, &transfer) })
             .await?
-    }
-
-    /// Returns true if the list has at most `ROWS_QUICK_MAX` rows.
-    fn is_quick(&self) -> bool {
-        self.pieces
-            .iter()
-            .flat_map(Piece::rows)
-            .nth(fragments::ROWS_QUICK_MAX)
-            .is_none()
     }
 
     fn encode(self, api: &Api, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {

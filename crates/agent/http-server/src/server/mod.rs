@@ -9,7 +9,8 @@
 
 mod exchange;
 mod head_timer;
-mod shared_stream;
+mod locked_stream;
+mod lost;
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -28,14 +29,16 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::debug;
 use tribune_balancer_core::request_lines::{Reader, RequestLines};
 use tribune_os::net::tcp::is_client_gone;
 use tribune_os::net::woken::PollWhenWoken;
 
 use self::head_timer::HeadTimer;
-use self::shared_stream::SharedStream;
-use super::clients::{Clients, ConnectionLimit};
+use self::locked_stream::LockedStream;
+use self::lost::LossWarnings;
+pub use self::lost::LostConnection;
+use super::clients::Clients;
 use super::listen::{HandshakeError, Listener, Socket, Tls, move_to_current_runtime};
 use super::memory::{MemoryBudget, Transfer};
 use super::reply::ReplyBody;
@@ -89,22 +92,6 @@ pub struct ServerLimits {
 #[error("closed without an answer")]
 pub struct HangUp;
 
-/// Why a server has not served a connection.
-#[derive(Debug)]
-pub enum LostConnection {
-    /// The connection from `client` would have exceeded a limit.
-    OverLimit {
-        limit: ConnectionLimit,
-        client: SocketAddr,
-    },
-    NotAccepted(std::io::Error),
-    /// The TLS handshake with `client` failed because of a certificate.
-    CertificateRefused {
-        error: rustls::Error,
-        client: SocketAddr,
-    },
-}
-
 /// The application behind a server, which answers its requests.
 pub trait Service: Send + Sync + 'static {
     /// How long a connection may be idle.
@@ -138,6 +125,7 @@ pub struct Server<S> {
     clients: Arc<Clients>,
     /// The memory that all connections together may use for long request headers.
     header_budget: Arc<MemoryBudget>,
+    loss_warnings: LossWarnings,
     shutdown: CancellationToken,
 }
 
@@ -148,17 +136,19 @@ impl<S: Service> Server<S> {
             limits,
             clients: Arc::default(),
             header_budget: MemoryBudget::new(HEADS_BYTES_MAX),
+            loss_warnings: LossWarnings::default(),
             shutdown,
         })
     }
 
     /// Serves `listener` on the current runtime, until the shutdown token is cancelled.
     pub async fn run(self: Arc<Self>, listener: Listener) {
-        self.run_on(listener, None).await;
+        let threads = ConnectionThreads::of_runtime(Handle::current());
+        self.run_on(listener, threads).await;
     }
 
-    /// Like `run`, but serves the connections on `threads` if these are given.
-    pub async fn run_on(self: Arc<Self>, listener: Listener, threads: Option<ConnectionThreads>) {
+    /// Like `run`, but serves the connections on `threads`.
+    pub async fn run_on(self: Arc<Self>, listener: Listener, threads: ConnectionThreads) {
         let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
@@ -167,16 +157,12 @@ impl<S: Service> Server<S> {
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((socket, tls, client)) => {
-                        let runtime = match &threads {
-                            Some(threads) => threads.assign(),
-                            None => Handle::current(),
-                        };
-                        tasks.spawn_on(self.clone().connection(socket, tls, client), &runtime);
+                        let connection = self.clone().connection(socket, tls, client);
+                        tasks.spawn_on(connection, threads.assign());
                     }
                     Err(error) if is_client_gone(&error) => {}
                     Err(error) => {
-                        warn!(%error, "cannot accept HTTP connections: the agent will retry");
-                        self.service.note_lost_connection(&LostConnection::NotAccepted(error));
+                        self.report(&LostConnection::NotAccepted(error));
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                     }
                 },
@@ -197,10 +183,7 @@ impl<S: Service> Server<S> {
     pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
         let socket = match move_to_current_runtime(socket) {
             Ok(socket) => socket,
-            Err(error) => {
-                let lost = LostConnection::NotAccepted(error);
-                return self.service.note_lost_connection(&lost);
-            }
+            Err(error) => return self.report(&LostConnection::NotAccepted(error)),
         };
         let per_client_max = self.service.connections_per_client_max();
         let _slot = match self
@@ -209,8 +192,7 @@ impl<S: Service> Server<S> {
         {
             Ok(slot) => slot,
             Err(limit) => {
-                self.service
-                    .note_lost_connection(&LostConnection::OverLimit { limit, client });
+                self.report(&LostConnection::OverLimit { limit, client });
                 // A client that expects TLS could not read a plain-text refusal.
                 if tls.is_none() {
                     Box::pin(refuse(socket, limit.response())).await;
@@ -228,6 +210,13 @@ impl<S: Service> Server<S> {
         }
     }
 
+    fn report(&self, lost: &LostConnection) {
+        if self.loss_warnings.is_due(lost) {
+            tracing::warn!(reason = %lost, "the HTTP server has lost a connection");
+        }
+        self.service.note_lost_connection(lost);
+    }
+
     /// Performs the TLS handshake. Returns `None` if it fails, or if the server shuts down.
     async fn handshake(&self, socket: Socket, tls: Tls, client: SocketAddr) -> Option<Socket> {
         let opened = tokio::select! {
@@ -237,8 +226,7 @@ impl<S: Service> Server<S> {
         match opened {
             Ok(socket) => Some(socket),
             Err(HandshakeError::Certificate(error)) => {
-                let lost = LostConnection::CertificateRefused { error, client };
-                self.service.note_lost_connection(&lost);
+                self.report(&LostConnection::CertificateRefused { error, client });
                 None
             }
             Err(HandshakeError::Other) => None,
@@ -296,7 +284,7 @@ impl<S: Service> Server<S> {
         let transfer = Arc::new(Transfer::of(client));
         let heads = Heads::new(self.header_budget.clone(), header_bytes_max);
         let stream = ClientStream::new(stream, transfer.clone(), heads, read_so_far);
-        let stream = SharedStream::new(stream);
+        let stream = LockedStream::new(stream);
         let service = self.service.clone();
         let handler_transfer = transfer.clone();
         let handler =

@@ -53,7 +53,7 @@ async fn connections_take_turns_and_stay_on_their_threads_until_the_shutdown() {
     let shutdown = CancellationToken::new();
     let threads = ConnectionThreads::start(2, &tokio::runtime::Handle::current()).unwrap();
     let server = Server::new(Arc::new(ThreadName), limits, shutdown.clone());
-    let serving = tokio::spawn(server.run_on(Listener::Tcp(listener, None), Some(threads.clone())));
+    let serving = tokio::spawn(server.run_on(Listener::Tcp(listener, None), threads.clone()));
 
     let mut clients = Vec::new();
     for expected in ["http0", "http1", "http0"] {

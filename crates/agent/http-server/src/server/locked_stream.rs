@@ -12,11 +12,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that can be read and written through a shared reference.
-pub(super) struct SharedStream<S>(Mutex<S>);
+pub(super) struct LockedStream<S>(Mutex<S>);
 
-impl<S> SharedStream<S> {
-    pub fn new(stream: S) -> SharedStream<S> {
-        SharedStream(Mutex::new(stream))
+impl<S> LockedStream<S> {
+    pub fn new(stream: S) -> LockedStream<S> {
+        LockedStream(Mutex::new(stream))
     }
 
     pub fn lock(&self) -> MutexGuard<'_, S> {
@@ -28,7 +28,7 @@ impl<S> SharedStream<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for &SharedStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for &LockedStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -38,7 +38,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for &SharedStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for &SharedStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for &LockedStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
