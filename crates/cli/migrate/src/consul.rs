@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tribune_api::operator::keys::KeyringChange;
 use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Config, Error, raw};
@@ -24,6 +24,8 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
+const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(60);
+const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
 const ALIVE: i64 = 1;
@@ -193,8 +195,22 @@ pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Res
     decode(path, &body_of(client, path).await?)
 }
 
+/// Requests `path`. Waits for a Consul 1.8 that has just started or elected a leader, because it
+/// refuses requests about access control until it has left its "legacy mode".
 async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
-    client.get(path).timeout(ANSWER_TIME_MAX).await
+    let began = Instant::now();
+    loop {
+        match client.get(path).timeout(ANSWER_TIME_MAX).await {
+            Err(error) if is_legacy_mode(&error) && began.elapsed() < LEGACY_MODE_WAIT_MAX => {
+                sleep(LEGACY_MODE_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn is_legacy_mode(error: &Error) -> bool {
+    error.status() == Some(500) && error.to_string().contains("currently in legacy mode")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
@@ -379,6 +395,9 @@ pub(crate) fn changed(client: &Client, change: impl FnOnce(&mut Config)) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
     use serde_json::json;
 
     use super::*;
@@ -391,6 +410,26 @@ mod tests {
             json!({ "/v1/operator/keyring?local-only=true": [pool] }),
         ));
         assert_eq!(gossip_keys(&consul).await.ok().unwrap(), ["b", "a"]);
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_until_consul_has_left_its_legacy_mode() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let consul = client(listener.local_addr().unwrap());
+        let answers = [
+            (500, "The ACL system is currently in legacy mode."),
+            (200, "true"),
+        ];
+        std::thread::spawn(move || {
+            for (status, body) in answers {
+                let (mut stream, _) = listener.accept().unwrap();
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                lines.take_while(|line| !line.is_empty()).for_each(drop);
+                let head = format!("HTTP/1.1 {status} -\r\nConnection: close");
+                write!(stream, "{head}\r\n\r\n{body}").unwrap();
+            }
+        });
+        assert!(get::<bool>(&consul, "/v1/acl/token/self").await.unwrap());
     }
 
     #[tokio::test]
