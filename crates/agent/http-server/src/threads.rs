@@ -4,7 +4,7 @@
 //! A runtime with work stealing would move a connection to another core on about half of its
 //! requests, and the connection's state and buffers would have to follow (ADR 33). Without work
 //! stealing, a slow handler delays the other connections of its thread. A handler must therefore
-//! pass long work to another runtime. `tribune_base::task::spawn` starts its tasks on one.
+//! pass long work to another runtime, for example with `tribune_base::task::spawn`.
 
 use std::io;
 use std::sync::Arc;

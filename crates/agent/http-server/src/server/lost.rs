@@ -30,23 +30,31 @@ pub enum LostConnection {
     },
 }
 
-/// Remembers when a server last warned about a lost connection.
+/// Remembers when a server last warned about each kind of lost connection, so that a frequent kind
+/// does not hide another.
 #[derive(Default)]
 pub(super) struct LossWarnings {
-    last_at: Mutex<Option<Instant>>,
+    client_limit_at: Mutex<Option<Instant>>,
+    total_limit_at: Mutex<Option<Instant>>,
+    not_accepted_at: Mutex<Option<Instant>>,
 }
 
 impl LossWarnings {
     /// Returns true if the server should warn now, and then starts the next interval.
-    pub fn is_due(&self, lost: &LostConnection) -> bool {
-        // The handshake logs its own failures.
-        if matches!(lost, LostConnection::CertificateRefused { .. }) {
-            return false;
-        }
-        let mut last_at = self.last_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL);
+    pub fn claim(&self, lost: &LostConnection) -> bool {
+        let warned_at = match lost {
+            LostConnection::OverLimit { limit, .. } => match limit {
+                ConnectionLimit::PerClient => &self.client_limit_at,
+                ConnectionLimit::Total => &self.total_limit_at,
+            },
+            LostConnection::NotAccepted(_) => &self.not_accepted_at,
+            // The handshake logs its own failures.
+            LostConnection::CertificateRefused { .. } => return false,
+        };
+        let mut warned_at = warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL);
         if is_due {
-            *last_at = Some(Instant::now());
+            *warned_at = Some(Instant::now());
         }
         is_due
     }
@@ -57,16 +65,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_server_warns_once_a_minute() {
-        let refused = LostConnection::OverLimit {
-            limit: ConnectionLimit::Total,
+    async fn a_server_warns_about_each_kind_of_loss_once_a_minute() {
+        let refused = |limit| LostConnection::OverLimit {
+            limit,
             client: "127.0.0.1:1".parse().unwrap(),
         };
-        let failed = LostConnection::NotAccepted(std::io::ErrorKind::OutOfMemory.into());
+        let losses = [
+            refused(ConnectionLimit::PerClient),
+            refused(ConnectionLimit::Total),
+            LostConnection::NotAccepted(std::io::ErrorKind::OutOfMemory.into()),
+        ];
         let warnings = LossWarnings::default();
-        for lost in [&refused, &failed] {
-            assert!(warnings.is_due(lost));
-            assert!(!warnings.is_due(&refused) && !warnings.is_due(&failed));
+        for _ in 0..2 {
+            for lost in &losses {
+                assert_eq!([warnings.claim(lost), warnings.claim(lost)], [true, false]);
+            }
             tokio::time::advance(WARNING_INTERVAL).await;
         }
     }

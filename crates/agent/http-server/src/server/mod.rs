@@ -211,8 +211,8 @@ impl<S: Service> Server<S> {
     }
 
     fn report(&self, lost: &LostConnection) {
-        if self.loss_warnings.is_due(lost) {
-            tracing::warn!(reason = %lost, "the HTTP server has lost a connection");
+        if self.loss_warnings.claim(lost) {
+            tracing::warn!(reason = %lost, "the HTTP server could not serve a connection");
         }
         self.service.note_lost_connection(lost);
     }
