@@ -24,7 +24,7 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
-const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(60);
+const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(30);
 const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
@@ -195,17 +195,23 @@ pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Res
     decode(path, &body_of(client, path).await?)
 }
 
-/// Requests `path`. Waits for a Consul 1.8 that has just started or elected a leader, because it
-/// refuses requests about access control until it has left its "legacy mode".
 async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
+    despite_legacy_mode(|| client.get(path).timeout(ANSWER_TIME_MAX)).await
+}
+
+/// Repeats a request while Consul 1.8 refuses it because its access control is in "legacy mode", as
+/// it is for a moment after a start or an election.
+pub(crate) async fn despite_legacy_mode<T, R>(request: impl Fn() -> R) -> Result<T, Error>
+where
+    R: IntoFuture<Output = Result<T, Error>>,
+{
     let began = Instant::now();
     loop {
-        match client.get(path).timeout(ANSWER_TIME_MAX).await {
-            Err(error) if is_legacy_mode(&error) && began.elapsed() < LEGACY_MODE_WAIT_MAX => {
-                sleep(LEGACY_MODE_PAUSE).await;
-            }
+        match request().await {
+            Err(error) if is_legacy_mode(&error) && began.elapsed() < LEGACY_MODE_WAIT_MAX => {}
             result => return result,
         }
+        sleep(LEGACY_MODE_PAUSE).await;
     }
 }
 

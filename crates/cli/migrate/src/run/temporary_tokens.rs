@@ -90,7 +90,8 @@ async fn put_json<T: DeserializeOwned>(
     request: &impl Serialize,
 ) -> Result<T, Error> {
     let body = serde_json::to_vec(request).map_err(|error| Error::Invalid(error.to_string()))?;
-    let response = leader.put(path, body).timeout(ANSWER_TIME_MAX).await?;
+    let put = || leader.put(path, body.clone()).timeout(ANSWER_TIME_MAX);
+    let response = consul::despite_legacy_mode(put).await?;
     consul::decode(path, &response)
 }
 

@@ -65,12 +65,8 @@ async fn read_one(
 /// Finds out a server's default token. An agent hides the tokens in its configuration, but a
 /// request without a token uses the default token, so `/v1/acl/token/self` reveals it.
 async fn default_token(anonymous: &Client) -> DefaultToken {
-    let own_token = anonymous
-        .acl()
-        .own_token()
-        .timeout(consul::ANSWER_TIME_MAX)
-        .await;
-    if let Ok(token) = own_token {
+    let read_own_token = || anonymous.acl().own_token().timeout(consul::ANSWER_TIME_MAX);
+    if let Ok(token) = consul::despite_legacy_mode(read_own_token).await {
         return match token.secret_id.expose() {
             "anonymous" => DefaultToken::None,
             secret => DefaultToken::Known(Token::new(secret)),
