@@ -327,7 +327,9 @@ fn keys(condition: &Condition) -> Vec<Key<'_>> {
     }
 }
 
-/// The keys of the requests that have a key in both lists, or `so_far` if these are too many.
+/// Returns the index keys for two conditions that must both hold, by narrowing each key of the
+/// first with each key of the second. If that would give too many keys, this returns `so_far`,
+/// which also finds every matching request, but is less selective.
 fn combined<'a>(so_far: Vec<Key<'a>>, more: &[Key<'a>]) -> Vec<Key<'a>> {
     if so_far.len().min(more.len()) > 1 && so_far.len() * more.len() > COMBINED_KEYS_MAX {
         return so_far;

@@ -173,8 +173,8 @@ impl Service {
             .map(|(tags, set)| (tags.as_slice(), set.position))
     }
 
-    /// The earliest and the latest registration of each set of tags, which is enough to read the
-    /// same service again.
+    /// Returns registrations from which `read_service` can rebuild this service. Of all instances
+    /// with the same tags, only the earliest and the latest affect the result, so these are kept.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
         let mut registrations = Vec::new();
         for (tags, set) in &self.by_tags {

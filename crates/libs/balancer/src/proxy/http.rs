@@ -153,8 +153,8 @@ impl Worker {
 
     /// Forwards one request, and returns the instance's response or the balancer's own.
     ///
-    /// This leaves `head` empty. It is passed by reference because it is large, and would be copied
-    /// at each level of calls.
+    /// Takes the request out of `head`, and leaves an empty head there. The reference avoids
+    /// copying the large head at each level of calls.
     pub async fn answer(
         &self,
         head: &mut Parts,
@@ -172,7 +172,7 @@ impl Worker {
         let hooks = Hooks::default();
         let mut deadline = None;
         let progress = Progress::begin();
-        if progress.number.is_some() {
+        if progress.is_logged() {
             log_arrival(&progress, head, client);
         }
         // A client that has sent `Expect: 100-continue` waits for the instance's permission to send
@@ -283,7 +283,7 @@ impl Worker {
                 };
             }
         }
-        if progress.number.is_some() {
+        if progress.is_logged() {
             log_response(&progress, answer.response.status());
         }
         if let Some(exchange) = &exchange {

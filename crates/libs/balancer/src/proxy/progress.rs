@@ -54,6 +54,12 @@ impl Progress {
         }
     }
 
+    /// Returns true if the steps of this request go to the debug log.
+    #[inline]
+    pub fn is_logged(&self) -> bool {
+        self.number.is_some()
+    }
+
     /// Chooses the tally that will count the request, in place of any earlier one.
     #[inline]
     pub fn count_in(&self, tally: Arc<Tally>) {

@@ -318,7 +318,7 @@ pub fn now() -> Duration {
     CLOCK_START.elapsed()
 }
 
-/// Converts a result of [`now`] to an `Instant`, which is cheaper than reading the clock again.
+/// Converts a result of [`now`] to an `Instant`, without reading the clock again.
 pub(super) fn instant_of(time: Duration) -> Instant {
     *CLOCK_START + time
 }

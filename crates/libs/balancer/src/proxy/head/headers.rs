@@ -45,7 +45,7 @@ static NOT_IN_TRAILERS: [HeaderName; 10] = [
     header::SET_COOKIE,
     header::TRAILER,
 ];
-static NOT_IN_REQUEST_TRAILERS: [HeaderName; 3] =
+static ALSO_NOT_IN_REQUEST_TRAILERS: [HeaderName; 3] =
     [header::COOKIE, header::EXPECT, header::PROXY_AUTHORIZATION];
 
 /// Why a request cannot be passed on to an instance.
@@ -192,7 +192,7 @@ pub fn clean_request_trailers(trailers: HeaderMap) -> HeaderMap {
     without_fields(trailers, |name| {
         let mut forbidden_names = NOT_IN_TRAILERS
             .iter()
-            .chain(&NOT_IN_REQUEST_TRAILERS)
+            .chain(&ALSO_NOT_IN_REQUEST_TRAILERS)
             .map(HeaderName::as_str)
             .chain(HOP_BY_HOP);
         describes_client(name.as_str())
@@ -200,7 +200,8 @@ pub fn clean_request_trailers(trailers: HeaderMap) -> HeaderMap {
     })
 }
 
-/// Removes the fields from a response's trailers that are only allowed in its head.
+/// Removes the fields from a response's trailers that are only allowed in its head. No rule of the
+/// proxy depends on these fields, so other spellings may pass.
 pub fn clean_response_trailers(trailers: HeaderMap) -> HeaderMap {
     without_fields(trailers, |name| {
         NOT_IN_TRAILERS.contains(name) || is_hop_by_hop(name)

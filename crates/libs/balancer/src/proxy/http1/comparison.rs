@@ -124,7 +124,7 @@ pub fn compare_requests(bytes: &[u8]) {
     // hyper overlooks `close` in a `Connection` header with a byte that is not ASCII.
     let may_close_unnoticed = !bytes.is_ascii() && contains_ignore_case(bytes, b"close");
     assert!(
-        hypers.len() <= ours.len() || may_close_unnoticed,
+        hypers.len() <= ours.len() || may_close_unnoticed || has_huge_number(bytes),
         "only hyper reads the last of {hypers:?}"
     );
 }

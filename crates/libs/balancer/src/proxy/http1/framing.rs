@@ -16,7 +16,7 @@ use super::error::Http1Error;
 use super::head::header_map;
 
 /// Trailers may have this many fields, even if fewer headers are allowed.
-const TRAILER_FIELDS_ALLOWED: usize = 100;
+const TRAILER_LIMIT_MIN: usize = 100;
 const INVALID_CHUNK: Http1Error = Http1Error::Invalid("an invalid chunk");
 
 /// What the decoder expects next in a body. The numbers count the bytes that remain.
@@ -55,7 +55,7 @@ impl Framing {
     }
 
     /// Takes the next frame from `unread`. Returns `None` at the end of the body, or if more bytes
-    /// are needed. `fields_max` is the limit for headers, which also applies to trailers.
+    /// are needed. Trailers may have `fields_max` fields, or `TRAILER_LIMIT_MIN` if that is more.
     ///
     /// # Errors
     /// Fails if a chunk or a trailer is invalid. Later calls then fail in the same way.
@@ -138,11 +138,14 @@ fn take_trailers(
     line_ends: LineEnds,
     fields_max: usize,
 ) -> Result<Option<HeaderMap>, Http1Error> {
+    // Most bodies have no trailers, and need no room for them.
     if unread.starts_with(b"\r\n") {
         unread.advance(2);
         return Ok(Some(HeaderMap::new()));
     }
-    let mut fields = vec![httparse::EMPTY_HEADER; fields_max.max(TRAILER_FIELDS_ALLOWED)];
+    let line_count = memchr::memchr_iter(b'\n', unread).count();
+    let room = line_count.min(fields_max.max(TRAILER_LIMIT_MIN));
+    let mut fields = vec![httparse::EMPTY_HEADER; room];
     let Status::Complete((length, fields)) = httparse::parse_headers(unread, &mut fields)? else {
         return Ok(None);
     };

@@ -109,11 +109,12 @@ impl Http1 {
         request: &mut Request<RequestBody>,
         interim: &Interim<'_>,
     ) -> Result<Response<()>, Http1Error> {
-        // This check also makes the next bytes from the instance wake the calling task.
+        // Check with this task's own waker, which `next_wakeup` below relies on.
         let is_open = poll_fn(|context| Poll::Ready(self.reader.is_open(context))).await;
-        let Some(mut writer) = self.writer.take().filter(|_| is_open) else {
+        if !is_open {
             return Err(Http1Error::NotSent);
-        };
+        }
+        let mut writer = self.writer.take().ok_or(Http1Error::NotSent)?;
         let body_format = writer.begin(request);
         self.client = interim.link().cloned();
         let Http1 {
@@ -136,7 +137,9 @@ impl Http1 {
             if request.method().is_idempotent() && !must_close {
                 writer.send_in_batch().await;
                 writer_slot.replace(Some(writer));
-                // No response can arrive before the batch has left, so reading now is pointless.
+                // No response can arrive before the batch has left, so do not read yet. The check
+                // above has arranged that the response wakes this task. If the batch cannot send
+                // the request, the batch arranges a wakeup too.
                 next_wakeup().await;
             } else if writer.flush().await.is_ok() {
                 writer_slot.replace(Some(writer));

@@ -28,6 +28,7 @@ pub struct Attempt<'a> {
     pub upstreams: &'a Upstreams,
     pub settings: &'a LoadBalancer,
     pub address: &'a str,
+    /// The caller has just read the clock, so the attempt need not read it again.
     pub began_at: Instant,
     /// Sends interim (1xx) responses to the client, and gives access to the client's connection.
     pub interim: &'a Interim<'a>,
@@ -78,8 +79,8 @@ impl Attempt<'_> {
         let wants_http2 = request.version() == Version::HTTP_2;
         let is_idempotent = is_idempotent(request);
         let take_idle = |now| self.upstreams.take(self.address, wants_http2, now);
-        let mut now = self.began_at;
-        let mut idle_connection = dedicated.or_else(|| take_idle(now));
+        let mut try_began_at = self.began_at;
+        let mut idle_connection = dedicated.or_else(|| take_idle(try_began_at));
         loop {
             let is_reused = idle_connection.is_some();
             let connection = match idle_connection {
@@ -89,7 +90,7 @@ impl Attempt<'_> {
                     // TLS handshake.
                     let connecting = Box::pin(self.upstreams.connect(self.address, wants_http2));
                     let connection = connecting.await?;
-                    now = Instant::now();
+                    try_began_at = Instant::now();
                     connection
                 }
             };
@@ -101,6 +102,7 @@ impl Attempt<'_> {
             }
             let body = request.body().clone();
             let response_timeout = self.settings.response_timeout.to_std();
+            let timers = &self.upstreams.response_timers;
             let error = tokio::select! {
                 biased;
                 sent = connection.send(request, self.interim) => match sent {
@@ -108,7 +110,7 @@ impl Attempt<'_> {
                     Err(error) => error,
                 },
                 // The timeout restarts whenever a part of the request's body is forwarded.
-                () = body.silence(now.into(), response_timeout, &self.upstreams.response_timers) => {
+                () = body.silence(try_began_at.into(), response_timeout, timers) => {
                     return Err(AttemptError::timeout(&body, wants_http2, response_timeout));
                 }
             };
@@ -122,16 +124,16 @@ impl Attempt<'_> {
                 return Err(error.into());
             }
 
+            try_began_at = Instant::now();
             // Choose the connection for the next try. `None` means that a new one is opened.
-            now = Instant::now();
             let may_resend_if_broken = is_reused && is_idempotent && self.settings.retries > 0;
             idle_connection = match error {
                 // The instance sent GOAWAY without processing this request. A limit on these
                 // retries would fail a burst of requests to an instance that takes only a few on
                 // each connection. They make progress, because `GoneAway` means that the instance
                 // has accepted some request.
-                SendError::GoneAway(_) => take_idle(now),
-                SendError::NotSent if is_reused => take_idle(now),
+                SendError::GoneAway(_) => take_idle(try_began_at),
+                SendError::NotSent if is_reused => take_idle(try_began_at),
                 // The other idle connections are probably closed too, so open a new one.
                 SendError::Broken(_) if may_resend_if_broken => None,
                 error => return Err(error.into()),

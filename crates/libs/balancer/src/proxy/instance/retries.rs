@@ -133,13 +133,13 @@ impl Delivery<'_> {
                     now = services::now();
                 }
             }
-            if self.progress.number.is_some() {
+            if self.progress.is_logged() {
                 self.log_sending(target, is_retry);
             }
             let saved_headers = self.save_headers(request, is_http1);
             let result = self.attempt(request, target, login_connection, now).await;
             let will_retry = self.claim_retry(&result, request, attempts);
-            if self.progress.number.is_some() {
+            if self.progress.is_logged() {
                 self.log_attempt(target, &result, will_retry);
             }
             if result.is_err() {

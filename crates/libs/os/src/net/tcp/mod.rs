@@ -60,19 +60,19 @@ pub fn poll_receive(
 ) -> Poll<io::Result<()>> {
     loop {
         ready!(stream.poll_read_ready(context))?;
-        let mut has_received = false;
-        // The error `WouldBlock` makes tokio wait for the socket's next event.
+        let mut has_succeeded = false;
         let result = stream.try_io(Interest::READABLE, || {
             let received_bytes = receive(stream, buffer)?;
-            has_received = true;
-            // If data has arrived but leaves room in the buffer, then the socket has no more.
+            has_succeeded = true;
+            // A read that leaves room in the buffer has emptied the socket. Report `WouldBlock`
+            // despite the success, so that tokio waits for the next event before it reads again.
             if received_bytes > 0 && buffer.remaining() > 0 {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
             Ok(())
         });
         match result {
-            _ if has_received => return Poll::Ready(Ok(())),
+            _ if has_succeeded => return Poll::Ready(Ok(())),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             result => return Poll::Ready(result),
         }

@@ -53,7 +53,7 @@ pub enum InvalidHead {
 struct Announcements {
     length: Option<u64>,
     /// True if there is a `Content-Length`, even one that is ignored.
-    has_length: bool,
+    has_length_field: bool,
     /// `None` without `Transfer-Encoding`. Otherwise, whether its last coding is `chunked`.
     is_chunked: Option<bool>,
     wants_close: bool,
@@ -132,7 +132,7 @@ pub fn parse(
     };
     // With both `Content-Length` and `Transfer-Encoding`, the chunks decide. A proxy in front of
     // this one may have used the length instead, so no further request is read.
-    let has_two_lengths = announced.is_chunked.is_some() && announced.has_length;
+    let has_two_lengths = announced.is_chunked.is_some() && announced.has_length_field;
     if has_two_lengths {
         parts.headers.remove(CONTENT_LENGTH);
     }
@@ -158,8 +158,8 @@ fn add_fields(
         // httparse has already checked the characters of the name.
         let name = names::parse(field.name).map_err(|_| InvalidHead::NameTooLong)?;
         if name == CONTENT_LENGTH {
-            announced.has_length = true;
-            // After `Transfer-Encoding`, the length has no meaning, so it need not be valid.
+            announced.has_length_field = true;
+            // Like hyper, ignore a length that follows `Transfer-Encoding`, even an invalid one.
             if announced.is_chunked.is_some() {
                 continue;
             }

@@ -180,7 +180,7 @@ fn a_raised_limit_for_headers_also_applies_to_trailers() {
 }
 
 #[test]
-fn a_response_keeps_the_trailers_that_only_a_request_must_not_have() {
+fn forwarding_fields_are_removed_only_from_the_trailers_of_requests() {
     let trailers = header_map(&["x-forwarded-for: a", "set-cookie: b", "te: c"]);
     assert!(clean_request_trailers(trailers.clone()).is_empty());
     let kept = header_map(&["x-forwarded-for: a"]);
@@ -207,6 +207,7 @@ async fn a_response_that_its_batch_cannot_send_still_counts_as_being_delivered()
         transport.end_response().await.unwrap();
         // The batch's task is ready to run, so it runs before this one continues.
         yield_now().await;
+        // Waiting for the next head updates the flag. The incomplete request keeps it waiting.
         let mut head = empty_head();
         assert!(
             transport

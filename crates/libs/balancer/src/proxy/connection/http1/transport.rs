@@ -126,6 +126,9 @@ impl Transport {
     }
 
     /// Continues to send an earlier response that its batch could not send in full.
+    ///
+    /// This also updates `is_delivering` in the link. That flag is only read after `serve` has
+    /// woken this task for a shutdown, so it is up to date by then.
     fn keep_sending(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let _is_sent = self.stream.poll_sent(context)?;
         self.link.is_delivering.set(self.stream.is_blocked());
