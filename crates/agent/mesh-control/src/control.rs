@@ -23,6 +23,7 @@ use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Permissions, Query};
 
 use crate::ControlError;
+use crate::absence_waits::AbsenceWaits;
 use crate::call_outcomes::CallTrackers;
 use crate::entry_waits::EntryWaits;
 use crate::leaves::Leaves;
@@ -83,6 +84,7 @@ pub struct MeshSettings {
 pub struct MeshMemory {
     pub(crate) leaves: Leaves,
     pub(crate) entry_waits: EntryWaits,
+    pub(crate) absence_waits: AbsenceWaits,
     pub roster: SharedRoster,
     pub questions: Questions,
     calls: CallTrackers,

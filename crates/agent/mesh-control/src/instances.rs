@@ -9,6 +9,7 @@
 //! left, the result lists its *departed nodes*, whose instances the proxy keeps using for a while.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -16,7 +17,7 @@ use tribune_api::decode::shared;
 use tribune_base::task::{Task, boxed};
 use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
-use tribune_cluster::shared_answer::Rows;
+use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
 use tribune_mesh_control_core::{Reading, TokenObstacle};
@@ -24,11 +25,13 @@ use tribune_mesh_model::plan::{Source, SourceKind};
 use tribune_mesh_model::stream::Instances;
 use tribune_state::acl::{Access, Resource};
 use tribune_state::catalog::{CatalogBody, CatalogQuery, Instance, ServiceRead};
+use tribune_state::codec::encode_query;
 use tribune_state::filter::{Filter, FilterError, INSTANCE};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, NodeName, Permissions, Query, query};
 
+use crate::absence_waits::WaitKey;
 use crate::control::{REFUSAL_PAUSE, RETRY_PAUSE};
 use crate::topics::Watched;
 use crate::{ControlError, MeshControl};
@@ -76,6 +79,8 @@ struct Listing {
 struct Origin {
     /// A `MeshControl` whose requests go to the datacenter from which the instances are read.
     control: MeshControl,
+    /// Empty for the agent's own datacenter.
+    datacenter: String,
     /// The ACL token for reading the instances, which must be valid in their datacenter.
     caller: Caller,
     /// What `caller` may do in another datacenter. `None` in the agent's own datacenter.
@@ -164,6 +169,7 @@ impl Origin {
         {
             return Ok(Origin {
                 control: control.clone(),
+                datacenter: String::new(),
                 caller: caller.clone(),
                 remote_access: None,
             });
@@ -199,6 +205,7 @@ impl Origin {
         };
         Ok(Origin {
             control: remote.clone(),
+            datacenter: datacenter.to_owned(),
             caller: remote_caller,
             remote_access: Some(access),
         })
@@ -319,8 +326,28 @@ impl Origin {
             answer = answer.with_wan_addresses();
         }
         let rows = Rows::of(answer, typed.rows)?;
-        let change = control.change(caller, query, rows.shared());
+        let change = if rows.is_empty() {
+            self.first_instance(query, rows.shared().clone())
+        } else {
+            control.change(caller, query, rows.shared())
+        };
         Ok(Listing { rows, change })
+    }
+
+    /// Returns a task that completes when `query`, whose answer `known` is empty, may have found an
+    /// instance.
+    fn first_instance(&self, query: Query, known: Arc<SharedAnswer>) -> Task {
+        let control = self.control.clone();
+        let caller = self.caller.clone();
+        let key = WaitKey {
+            datacenter: self.datacenter.clone(),
+            query: encode_query(&query, &caller).to_vec(),
+            is_filtered: known.answer().is_filtered,
+        };
+        boxed(async move {
+            let ask = |last: &Arc<SharedAnswer>| control.next_answer(&caller, query.clone(), last);
+            control.memory.absence_waits.wait(key, known, ask).await;
+        })
     }
 
     /// Returns the given nodes that the catalog no longer has.

@@ -6,6 +6,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod absence_waits;
 mod call_outcomes;
 mod control;
 pub mod direct;
