@@ -16,6 +16,9 @@ use crate::iter::{IntoIter, IntoKeys, IntoValues, Iter, IterMut, Keys, Values, V
 /// whenever a chunk is added or removed.
 pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;
 
+/// From this size of an entry, unused room costs more than an allocation for the second entry.
+const LARGE_ENTRY_BYTES_MIN: usize = 128;
+
 /// A map that iterates in the order of its keys.
 #[derive(Clone)]
 pub struct SortedMap<K, V> {
@@ -280,7 +283,10 @@ impl<K, V> SortedMap<K, V> {
     /// Inserts an entry and returns its position, which may differ from `at` if a chunk was split.
     fn insert_at(&mut self, mut at: Position, key: K, value: V) -> Position {
         if self.is_empty() {
-            self.chunks.insert(0, Vec::new());
+            // A vector would start with room for four entries, but many maps only ever have one.
+            let is_large = size_of::<(K, V)>() >= LARGE_ENTRY_BYTES_MIN;
+            let capacity = if is_large { 1 } else { 4 };
+            self.chunks.insert(0, Vec::with_capacity(capacity));
         } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
             at = self.split_full_chunk(at);
         }

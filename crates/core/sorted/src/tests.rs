@@ -182,3 +182,9 @@ fn a_map_has_the_bytes_of_a_standard_one_and_reads_entries_in_any_order() {
         assert_eq!(postcard::to_vec(&map), postcard::to_vec(&model));
     }
 }
+
+#[test]
+fn a_map_with_one_large_entry_has_no_unused_room() {
+    let map = SortedMap::from_iter([(0_u32, [0_u8; 500])]);
+    assert_eq!(map.iter().chunks[0].capacity(), 1);
+}
