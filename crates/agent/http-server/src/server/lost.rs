@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::clients::ConnectionLimit;
 
 /// A server that is overloaded loses many connections, but warns at most this often.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+pub const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a server has not served a connection.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum LostConnection {
 /// Remembers when a server last warned about each kind of lost connection, so that a frequent kind
 /// does not hide another.
 #[derive(Default)]
-pub(super) struct LossWarnings {
+pub struct LossWarnings {
     client_limit_at: Mutex<Option<Instant>>,
     total_limit_at: Mutex<Option<Instant>>,
     not_accepted_at: Mutex<Option<Instant>>,
@@ -57,30 +57,5 @@ impl LossWarnings {
             *warned_at = Some(Instant::now());
         }
         is_due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_server_warns_about_each_kind_of_loss_once_a_minute() {
-        let refused = |limit| LostConnection::OverLimit {
-            limit,
-            client: "127.0.0.1:1".parse().unwrap(),
-        };
-        let losses = [
-            refused(ConnectionLimit::PerClient),
-            refused(ConnectionLimit::Total),
-            LostConnection::NotAccepted(std::io::ErrorKind::OutOfMemory.into()),
-        ];
-        let warnings = LossWarnings::default();
-        for _ in 0..2 {
-            for lost in &losses {
-                assert_eq!([warnings.claim(lost), warnings.claim(lost)], [true, false]);
-            }
-            tokio::time::advance(WARNING_INTERVAL).await;
-        }
     }
 }

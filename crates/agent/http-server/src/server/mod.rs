@@ -10,7 +10,7 @@
 mod exchange;
 mod head_timer;
 mod locked_stream;
-mod lost;
+pub mod lost;
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;

@@ -9,6 +9,7 @@ mod connections;
 mod header_reuse;
 mod heads;
 mod listen;
+mod lost;
 mod memory;
 mod mux;
 mod params;
