@@ -101,7 +101,9 @@ mod tests {
         }
 
         #[test]
-        fn a_map_of_strings_stays_as_it_is(entries: BTreeMap<String, String>) {
+        fn a_map_of_strings_stays_as_it_is(
+            entries in prop::collection::btree_map(any::<String>(), any::<String>(), 0..8),
+        ) {
             prop_assert_eq!(text_map(json!(entries)).unwrap(), entries);
         }
     }

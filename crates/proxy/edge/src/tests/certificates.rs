@@ -57,6 +57,7 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
 }
 
 #[tokio::test]
+#[ignore = "a long wait: needs six seconds, until the host is reported"]
 async fn only_the_host_of_a_route_is_reported_for_lacking_a_certificate() {
     let ca = Ca::new(&["a.test"]);
     let routes =

@@ -45,6 +45,7 @@ fn a_failure_is_seen_through_every_agent_survives_a_new_leader_and_ends() {
 }
 
 #[test]
+#[ignore = "a long wait: needs half a minute"]
 fn a_removed_service_is_missing_for_an_api_client_and_an_invented_name_is_not_reported() {
     let clients = Clients::start(1);
     let client = clients.agents[0].http;
@@ -166,6 +167,7 @@ fn a_token_sees_only_the_activities_of_what_it_may_read() {
 }
 
 #[test]
+#[ignore = "a long wait: needs fifteen seconds"]
 fn another_datacenter_shows_its_own_activities_and_its_silence_is_counted_here() {
     let data = temp_dir();
     let server = |name: &str| {

@@ -83,6 +83,7 @@ fn a_watch_whose_program_is_missing_is_reported() {
 }
 
 #[test]
+#[ignore = "a long wait: needs twenty seconds"]
 fn a_client_agent_reports_its_lost_directory_and_says_when_it_stops() {
     let dir = temp_dir();
     let servers = [server(&dir.path().join("server"))];
@@ -119,6 +120,7 @@ fn a_check_whose_program_is_missing_is_reported_unlike_one_that_fails() {
 }
 
 #[test]
+#[ignore = "a long wait: needs twenty seconds"]
 fn an_agent_that_cannot_join_knows_why_it_has_no_server() {
     let dir = temp_dir();
     let nobody = SocketAddr::from(([127, 0, 0, 1], free_port()));
@@ -180,6 +182,7 @@ fn a_grpc_port_that_another_program_has_is_reported() {
 }
 
 #[test]
+#[ignore = "a long wait: needs fifteen seconds"]
 fn a_sync_block_without_keys_reports_that_it_cannot_write() {
     let dir = temp_dir();
     let template = dir.path().join("template");

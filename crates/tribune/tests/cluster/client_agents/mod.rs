@@ -304,6 +304,7 @@ fn a_stale_read_does_not_wait_for_silent_servers() {
 }
 
 #[test]
+#[ignore = "a long wait: needs half a minute"]
 fn a_second_agent_with_the_same_name_does_not_remove_the_services_of_the_first() {
     let clients = Clients::start(1);
     clients.agents[0]

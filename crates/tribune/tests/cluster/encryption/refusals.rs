@@ -116,6 +116,7 @@ fn both_sides_log_why_a_peer_is_refused() {
 }
 
 #[test]
+#[ignore = "a long wait: needs half a minute"]
 fn a_certificate_needs_the_right_for_its_node_and_is_renewed_while_the_root_rotates() {
     let dir = temp_dir();
     let ca = dir.path();

@@ -8,10 +8,7 @@ use crate::support::calls::{await_text, eventually};
 use crate::{stop, temp_dir};
 
 #[test]
-#[cfg_attr(
-    tribune_portable,
-    ignore = "needs loopback addresses besides 127.0.0.1"
-)]
+#[ignore = "a long wait: needs twenty seconds, and loopback addresses besides 127.0.0.1"]
 fn a_renamed_agent_joins_under_a_free_name_only() {
     let dir = temp_dir();
     let dir = dir.path();

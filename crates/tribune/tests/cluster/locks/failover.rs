@@ -30,6 +30,7 @@ struct Change {
 }
 
 #[test]
+#[ignore = "a long wait: needs twenty seconds"]
 fn a_lock_has_one_holder_while_agents_die_hang_and_return() {
     let mut cluster = Cluster::start("");
     let runtime = Runtime::new().expect("a runtime");

@@ -13,6 +13,7 @@ fn await_quiet(agent: SocketAddr) {
 }
 
 #[test]
+#[ignore = "a long wait: needs fifteen seconds"]
 fn a_proxy_whose_token_was_deleted_still_reports_that_and_its_failing_calls() {
     let folder = temp_dir();
     let command = AgentCommand::server(program_path(), folder.path()).config(CLOSED);

@@ -227,7 +227,8 @@ fn the_last_hop_of_a_request_with_an_unread_body_ends_the_connection() {
 fn the_last_hop_of_a_request_with_a_withheld_body_ends_the_connection() {
     let world = World::start(LoadBalancer::default(), &[answers]);
     let headers = "Host: web\r\nMax-Forwards: 0\r\nExpect: 100-continue\r\nContent-Length: 1\r\n";
-    let response = world.request(&format!("OPTIONS / HTTP/1.1\r\n{headers}\r\n"));
+    let mut client = peers::client_with(&world, &format!("OPTIONS / HTTP/1.1\r\n{headers}\r\n"));
+    let response = read_head(&mut client).unwrap();
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     let response = response.to_lowercase();
     assert!(response.contains("connection: close\r\n"), "{response}");

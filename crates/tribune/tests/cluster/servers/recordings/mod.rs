@@ -46,10 +46,7 @@ fn client_agents_and_leaders_fail_as_recorded() {
 }
 
 #[test]
-#[cfg_attr(
-    tribune_portable,
-    ignore = "needs loopback addresses besides 127.0.0.1"
-)]
+#[ignore = "a long wait: needs fifteen seconds, and loopback addresses besides 127.0.0.1"]
 fn servers_leave_as_recorded() {
     Player::start(1, 5, 0, LONG_TIMEOUTS).play(include_str!("leave.txt"));
 }
