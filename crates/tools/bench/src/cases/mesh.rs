@@ -208,6 +208,8 @@ impl Mesh {
         }
         for (first, client) in self.clients.iter().enumerate() {
             let count = (first..self.proxies).step_by(agents).count();
+            let add_instance = move |number| instance(first + number * agents);
+            load::run(client.http, 32, Until::Sent(count), add_instance).await?;
             let register = move |number| registration(first + number * agents, services);
             load::run(client.http, 32, Until::Sent(count), register).await?;
         }
@@ -376,6 +378,13 @@ async fn confirm(
 }
 
 /// A proxy calls the services that follow its own.
+/// Registers the instance behind a proxy. Callers watch its health too.
+fn instance(proxy: usize) -> Request {
+    let service = proxy / PROXIES_PER_SERVICE;
+    let body = format!(r#"{{"ID":"i{proxy}","Name":"s{service}","Port":80}}"#);
+    put("agent/service/register", body)
+}
+
 fn registration(proxy: usize, services: usize) -> Request {
     let service = proxy / PROXIES_PER_SERVICE;
     let upstream = |step: usize| {
