@@ -70,9 +70,15 @@ impl Drop for Slot {
 /// The limit that refuses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectionLimit {
-    #[error("that address has reached limits.http_max_conns_per_client")]
+    #[error(
+        "that address has reached limits.http_max_conns_per_client; raise that setting if the \
+         client needs more connections"
+    )]
     PerClient,
-    #[error("all clients together have as many as the limit of open files allows")]
+    #[error(
+        "all clients together have as many as the limit of open files allows; raise that limit \
+         with LimitNOFILE or ulimit -n, and restart the agent"
+    )]
     Total,
 }
 

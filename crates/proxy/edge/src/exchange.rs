@@ -14,14 +14,14 @@ use tribune_balancer::Instance;
 use tribune_balancer::proxy::router::{
     BodyEncoder, Exchange, Substitute, SubstituteError, Substitutes,
 };
-use tribune_balancer::proxy::{Failure, Refusal};
+use tribune_balancer::proxy::{Failure, Refusal, remove_headers_if};
 use tribune_request_log::{Labels, Record};
 use tribune_routes::probe::Stage;
 use tribune_routes::table::Entry;
 
 use crate::chain::Chain;
 use crate::middlewares::error_pages::OriginalRequest;
-use crate::middlewares::headers::{add_to_vary, cookie_name, remove_if};
+use crate::middlewares::headers::{add_to_vary, cookie_name};
 use crate::middlewares::in_flight::Permit;
 use crate::middlewares::{PlannedStep, compression, cors};
 use crate::plan::Plan;
@@ -209,7 +209,7 @@ fn remove_controlled_headers(headers: &mut HeaderMap, chain: &Chain) -> Result<(
     for step in chain.steps() {
         let step = step?.planned;
         if is_after_pages {
-            remove_if(headers, |name| {
+            remove_headers_if(headers, |name| {
                 name != "host" && controls_header(step, name)
             });
         }

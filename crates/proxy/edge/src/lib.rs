@@ -31,7 +31,6 @@ mod tls;
 mod traffic;
 mod trailers;
 mod transports;
-mod warning_pace;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

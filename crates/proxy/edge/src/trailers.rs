@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
+use tribune_balancer::proxy::remove_headers_if;
 use tribune_request_log::Recorder;
 
 use crate::chain::Chain;
-use crate::middlewares::headers::{are_alike, remove_if};
+use crate::middlewares::headers::are_alike;
 use crate::middlewares::{Authentication, PlannedStep};
 
 /// Returns a function that filters the trailers of a request that passes `chain`. It removes each
@@ -17,7 +18,7 @@ use crate::middlewares::{Authentication, PlannedStep};
 /// forge those headers. This includes the headers that `recorder` sets for logging and tracing.
 pub(crate) fn filter(chain: Chain, recorder: Option<Arc<Recorder>>) -> Box<dyn Fn(&mut HeaderMap)> {
     Box::new(move |trailers| {
-        remove_if(trailers, |name| is_reserved(name, recorder.as_deref()));
+        remove_headers_if(trailers, |name| is_reserved(name, recorder.as_deref()));
         for step in chain.steps() {
             let Ok(step) = step else {
                 // We cannot tell which headers this step sets. Any trailer might forge one of them,
@@ -25,7 +26,7 @@ pub(crate) fn filter(chain: Chain, recorder: Option<Arc<Recorder>>) -> Box<dyn F
                 trailers.clear();
                 return;
             };
-            remove_if(trailers, |name| controls_header(step.planned, name));
+            remove_headers_if(trailers, |name| controls_header(step.planned, name));
         }
     })
 }

@@ -1,10 +1,9 @@
 //! Describes the connections that a server cannot serve, and decides when to warn about them.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tribune_base::warning_pace::WarningPace;
 
 use crate::clients::ConnectionLimit;
 
@@ -30,32 +29,35 @@ pub enum LostConnection {
     },
 }
 
-/// Remembers when a server last warned about each kind of lost connection, so that a frequent kind
-/// does not hide another.
-#[derive(Default)]
+/// Paces the warnings about each kind of lost connection separately, so that a frequent kind does
+/// not hide another.
 pub struct LossWarnings {
-    client_limit_at: Mutex<Option<Instant>>,
-    total_limit_at: Mutex<Option<Instant>>,
-    not_accepted_at: Mutex<Option<Instant>>,
+    client_limit: WarningPace,
+    total_limit: WarningPace,
+    not_accepted: WarningPace,
+}
+
+impl Default for LossWarnings {
+    fn default() -> LossWarnings {
+        LossWarnings {
+            client_limit: WarningPace::new(WARNING_INTERVAL),
+            total_limit: WarningPace::new(WARNING_INTERVAL),
+            not_accepted: WarningPace::new(WARNING_INTERVAL),
+        }
+    }
 }
 
 impl LossWarnings {
     /// Returns true if the server should warn now, and then starts the next interval.
     pub fn claim(&self, lost: &LostConnection) -> bool {
-        let warned_at = match lost {
+        match lost {
             LostConnection::OverLimit { limit, .. } => match limit {
-                ConnectionLimit::PerClient => &self.client_limit_at,
-                ConnectionLimit::Total => &self.total_limit_at,
+                ConnectionLimit::PerClient => self.client_limit.claim(),
+                ConnectionLimit::Total => self.total_limit.claim(),
             },
-            LostConnection::NotAccepted(_) => &self.not_accepted_at,
+            LostConnection::NotAccepted(_) => self.not_accepted.claim(),
             // The handshake logs its own failures.
-            LostConnection::CertificateRefused { .. } => return false,
-        };
-        let mut warned_at = warned_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            *warned_at = Some(Instant::now());
+            LostConnection::CertificateRefused { .. } => false,
         }
-        is_due
     }
 }

@@ -54,6 +54,7 @@ use tribune_os::net::tcp::is_client_gone;
 
 pub use self::head::forwarded::{is_spelling_of, origin as original_client};
 pub use self::head::headers::set_path;
+pub use self::head::lookup::remove_headers_if;
 use self::http::Worker;
 #[cfg(feature = "fuzzing")]
 pub use self::http1::comparison;

@@ -1,11 +1,14 @@
 //! TLS for connections from clients and to instances. The caller loads the certificates.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig};
+use tokio::io::AsyncWrite;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
@@ -73,6 +76,13 @@ pub(super) fn has_http2(stream: &ClientStream) -> bool {
             tls.alpn_protocol() == Some(HTTP2)
         }
     }
+}
+
+/// Ends the sending side of a stream. With TLS, this sends `close_notify` if the socket has room
+/// for it.
+pub(super) fn shut_down_without_waiting(stream: &mut (impl AsyncWrite + Unpin)) {
+    let mut context = Context::from_waker(Waker::noop());
+    let _ = Pin::new(stream).poll_shutdown(&mut context);
 }
 
 pub(super) fn socket_of(stream: &ClientStream) -> &Socket {

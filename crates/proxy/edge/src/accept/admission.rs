@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use tribune_balancer::proxy::router::{
     Addresses, Admission, Admitted, Arrival, ConnectionHandler, now,
 };
+use tribune_base::warning_pace::WarningPace;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
 
@@ -35,7 +36,6 @@ use crate::shared::Routing;
 use crate::tls::{
     ACME_PROTOCOL, Handshake, challenge_config, lifetime_until_expiry, needs_certificate,
 };
-use crate::warning_pace::WarningPace;
 
 /// If a listener has routes both with and without TLS, the client's first byte shows which kind it
 /// needs. This is how long to wait for that byte before choosing the route without TLS. MySQL and
@@ -44,7 +44,7 @@ const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Tells `admit_with_tls` that there is no plain TCP route to fall back on, so a connection with an
 /// invalid TLS handshake must be refused.
 const NO_PLAIN_ROUTE: Option<Arc<Entry>> = None;
-const WARNING_INTERVAL_S: u64 = 60;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
 /// A TLS record with the fatal alert `protocol_version`.
@@ -105,12 +105,12 @@ impl PortAdmission {
     pub fn new(port: Port) -> PortAdmission {
         PortAdmission {
             port: Arc::new(port),
-            warnings: WarningPace::new(WARNING_INTERVAL_S),
+            warnings: WarningPace::new(WARNING_INTERVAL),
         }
     }
 
     /// Logs a rejection at debug level. One that the operator can fix is logged as a warning with
-    /// advice, at most once in `WARNING_INTERVAL_S`.
+    /// advice, at most once in `WARNING_INTERVAL`.
     fn log(&self, peer: SocketAddr, rejection: &Rejection) {
         // The text completes the sentence "a load balancer refused ...".
         let refused_and_advice = match rejection {

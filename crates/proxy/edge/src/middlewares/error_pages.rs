@@ -5,12 +5,14 @@ use std::sync::Arc;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tribune_balancer::proxy::remove_headers_if;
 use tribune_balancer::proxy::router::{Substitute, SubstituteError};
+use tribune_base::warning_pace::WarningPace;
 use tribune_routes::model;
 
-use super::headers::{PER_MESSAGE_HEADERS, host_of, remove_if};
+use super::STEP_WARNING_INTERVAL;
+use super::headers::{PER_MESSAGE_HEADERS, host_of};
 use crate::backends::{Backends, Slot};
-use crate::warning_pace::{STEP_WARNING_INTERVAL_S, WarningPace};
 
 /// The bytes that are escaped in a query. Source: RFC 3986, section 2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
@@ -38,7 +40,7 @@ impl ErrorPages {
         ErrorPages {
             settings: settings.clone(),
             server: backends.slot(&settings.backend, is_tcp),
-            warnings: WarningPace::new(STEP_WARNING_INTERVAL_S),
+            warnings: WarningPace::new(STEP_WARNING_INTERVAL),
         }
     }
 
@@ -57,7 +59,7 @@ impl ErrorPages {
         let (mut head, ()) = Request::new(()).into_parts();
         head.uri = self.settings.target(status.as_u16(), &url).parse().ok()?;
         head.headers = original.headers.clone();
-        remove_if(&mut head.headers, |name| !applies_to_page(name));
+        remove_headers_if(&mut head.headers, |name| !applies_to_page(name));
         Some(Substitute {
             backend: self.server.backend().ok()?,
             head,

@@ -20,12 +20,13 @@ use tokio::time::timeout;
 use tribune_balancer::matcher::path;
 use tribune_balancer::matcher::url::Url;
 use tribune_balancer::proxy::router::{Dispatch, HeaderChange};
-use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
+use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, remove_headers_if, set_path};
+use tribune_base::warning_pace::WarningPace;
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
-use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, remove_if, set};
+use super::STEP_WARNING_INTERVAL;
+use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, set};
 use crate::backends::{Backends, Slot};
-use crate::warning_pace::{STEP_WARNING_INTERVAL_S, WarningPace};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
@@ -117,7 +118,7 @@ impl ForwardAuth {
             settings: auth.clone(),
             server,
             endpoint,
-            warnings: WarningPace::new(STEP_WARNING_INTERVAL_S),
+            warnings: WarningPace::new(STEP_WARNING_INTERVAL),
         })
     }
 
@@ -154,7 +155,7 @@ impl ForwardAuth {
             return Ok(ControlFlow::Break(Reply::new(response)));
         }
 
-        remove_if(&mut head.headers, |name| self.is_copied(name));
+        remove_headers_if(&mut head.headers, |name| self.is_copied(name));
         for (name, value) in response.headers() {
             if self.is_copied(name.as_str()) {
                 HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);

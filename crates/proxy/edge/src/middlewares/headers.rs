@@ -2,8 +2,8 @@
 
 use hyper::HeaderMap;
 use hyper::header::{FORWARDED, HOST, HeaderName, HeaderValue, VARY};
-use tribune_balancer::proxy::is_spelling_of;
 use tribune_balancer::proxy::router::HeaderChange;
+use tribune_balancer::proxy::{is_spelling_of, remove_headers_if};
 use tribune_routes::model::{HeaderAction, HeaderEdit};
 
 /// Changes of headers, in the order in which they are applied. Setting a header takes two of them:
@@ -96,23 +96,12 @@ impl Edits {
 /// Removes a header and all spellings that an application may confuse with it, such as `X_User` for
 /// `X-User`.
 pub(crate) fn remove_spellings(headers: &mut HeaderMap, known: &str) {
-    remove_if(headers, |name| are_alike(name, known));
+    remove_headers_if(headers, |name| are_alike(name, known));
 }
 
 /// True if an application may confuse two header names, such as `X_User` and `X-User`.
 pub(crate) fn are_alike(one: &str, other: &str) -> bool {
     is_spelling_of(one, other) || is_spelling_of(other, one)
-}
-
-pub(crate) fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let unwanted: Vec<_> = headers
-        .keys()
-        .filter(|name| is_unwanted(name.as_str()))
-        .cloned()
-        .collect();
-    for name in unwanted {
-        headers.remove(name);
-    }
 }
 
 /// Sets a header. Does nothing if the map is full, which takes many thousands of headers.

@@ -12,10 +12,9 @@ mod link;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
 use tribune_os::net::woken::PollWhenWoken;
 
@@ -66,7 +65,7 @@ async fn serve_requests(
         biased;
         prefix = start => prefix?,
         _ = ending(worker, client) => {
-            close_without_waiting(stream);
+            tls::shut_down_without_waiting(&mut stream);
             return Ok(());
         }
     };
@@ -76,12 +75,6 @@ async fn serve_requests(
     } else {
         Box::pin(http1::serve(worker, client, stream, &prefix)).await
     }
-}
-
-/// Closes a connection. A TLS client is told so, if its socket has room for that message.
-fn close_without_waiting(mut stream: ClientStream) {
-    let mut context = Context::from_waker(Waker::noop());
-    let _ = Pin::new(&mut stream).poll_shutdown(&mut context);
 }
 
 /// Reads until it is clear whether the client speaks HTTP/2, and returns the bytes that were read.

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue};
 
-use super::lookup::host_header;
+use super::lookup::{host_header, remove_headers_if};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -121,20 +121,13 @@ impl CachedHeaders {
 /// spellings, so a variant such as `x_forwarded_for` comes from that proxy's client.
 #[cold]
 fn remove_untrusted(headers: &mut HeaderMap, is_trusted: bool) {
-    let untrusted: Vec<HeaderName> = headers
-        .keys()
-        .filter(|name| describes_client(name.as_str()))
-        .filter(|name| !is_trusted || has_unusual_spelling(name))
-        .cloned()
-        .collect();
-    for name in untrusted {
-        headers.remove(name);
-    }
+    remove_headers_if(headers, |name| {
+        describes_client(name) && (!is_trusted || has_unusual_spelling(name))
+    });
 }
 
-fn has_unusual_spelling(name: &HeaderName) -> bool {
-    name.as_str()
-        .contains(|character: char| character != '-' && !character.is_ascii_alphanumeric())
+fn has_unusual_spelling(name: &str) -> bool {
+    name.contains(|character: char| character != '-' && !character.is_ascii_alphanumeric())
 }
 
 /// Appends this hop to the forwarding headers that a trusted proxy has sent, and makes them list

@@ -14,7 +14,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri, Version};
 
 use super::forwarded::{ClientInfo, add_client, describes_client, is_spelling_of};
-use super::lookup::{host_header, is_repeated};
+use super::lookup::{host_header, is_repeated, remove_headers_if};
 use crate::matcher::host;
 use crate::proxy::refusal::{Failure, Refusal};
 use crate::request_lines::is_ignored_upgrade;
@@ -188,36 +188,25 @@ pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
 /// Removes the fields from a request's trailers that are only allowed in its head. The proxy's
 /// routing and access rules see only the head, so a client could otherwise slip these fields past
 /// the rules.
-pub fn clean_request_trailers(trailers: HeaderMap) -> HeaderMap {
-    without_fields(trailers, |name| {
+pub fn clean_request_trailers(mut trailers: HeaderMap) -> HeaderMap {
+    remove_headers_if(&mut trailers, |name| {
         let mut forbidden_names = NOT_IN_TRAILERS
             .iter()
             .chain(&ALSO_NOT_IN_REQUEST_TRAILERS)
             .map(HeaderName::as_str)
             .chain(HOP_BY_HOP);
-        describes_client(name.as_str())
-            || forbidden_names.any(|forbidden| is_spelling_of(name.as_str(), forbidden))
-    })
+        describes_client(name) || forbidden_names.any(|forbidden| is_spelling_of(name, forbidden))
+    });
+    trailers
 }
 
 /// Removes the fields from a response's trailers that are only allowed in its head. No rule of the
 /// proxy depends on these fields, so other spellings may pass.
-pub fn clean_response_trailers(trailers: HeaderMap) -> HeaderMap {
-    without_fields(trailers, |name| {
-        NOT_IN_TRAILERS.contains(name) || is_hop_by_hop(name)
-    })
-}
-
-fn without_fields(mut fields: HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) -> HeaderMap {
-    let unwanted: Vec<HeaderName> = fields
-        .keys()
-        .filter(|name| is_unwanted(name))
-        .cloned()
-        .collect();
-    for name in unwanted {
-        fields.remove(name);
-    }
-    fields
+pub fn clean_response_trailers(mut trailers: HeaderMap) -> HeaderMap {
+    remove_headers_if(&mut trailers, |name| {
+        NOT_IN_TRAILERS.iter().any(|forbidden| forbidden == name) || HOP_BY_HOP.contains(&name)
+    });
+    trailers
 }
 
 #[inline]

@@ -30,6 +30,15 @@ pub fn is_repeated(headers: &HeaderMap, name: &HeaderName) -> bool {
     repeats_any_header && headers.get_all(name).iter().nth(1).is_some()
 }
 
+/// Removes every header whose name `is_unwanted` selects.
+pub fn remove_headers_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let unwanted = headers.keys().filter(|name| is_unwanted(name.as_str()));
+    let unwanted: Vec<HeaderName> = unwanted.cloned().collect();
+    for name in unwanted {
+        headers.remove(name);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use hyper::header::{ACCEPT, COOKIE};

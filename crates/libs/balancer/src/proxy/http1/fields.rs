@@ -6,6 +6,8 @@ use std::mem::MaybeUninit;
 use httparse::Header;
 use hyper::header::{CONTENT_LENGTH, HeaderName};
 
+use crate::proxy::head::headers::list_items;
+
 /// The number of header fields for which `FieldSpace` has room on the stack.
 const STACK_FIELDS: usize = 100;
 
@@ -46,6 +48,13 @@ pub fn parse_length(digits: &[u8]) -> Option<u64> {
     }
     // The length must fit into an `i64`, because most programs would read a larger one as negative.
     i64::try_from(length).is_ok().then_some(length)
+}
+
+/// Returns true if the last coding in a value of `Transfer-Encoding` is `chunked`.
+#[inline]
+pub fn ends_with_chunked(codings: &[u8]) -> bool {
+    let last_coding = list_items(codings).last();
+    last_coding.is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked"))
 }
 
 #[inline]

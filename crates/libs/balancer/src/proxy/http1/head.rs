@@ -10,7 +10,7 @@ use hyper::header::{HeaderMap, HeaderValue, InvalidHeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::error::Http1Error;
-use super::fields::{FieldSpace, parse_length};
+use super::fields::{FieldSpace, ends_with_chunked, parse_length};
 use super::framing::Framing;
 use super::names;
 use crate::proxy::head::headers::{has_item, list_items};
@@ -28,7 +28,7 @@ pub enum Head {
 
 /// What the header fields of a response say about its body and its connection.
 #[derive(Default)]
-struct Announcements {
+struct ResponseAnnouncements {
     length: Option<u64>,
     has_invalid_length: bool,
     /// `None` without `Transfer-Encoding`. Otherwise, whether its last coding is `chunked`.
@@ -71,7 +71,7 @@ pub fn take<B>(
     let head = if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
         Head::Interim(status, header_map(HeaderMap::new(), parsed.headers, share))
     } else {
-        let announced = Announcements::of(parsed.headers);
+        let announced = ResponseAnnouncements::of(parsed.headers);
         let framing = announced.framing(request.method(), status)?;
         // httparse reports only the minor version.
         let is_http11 = parsed.version == Some(1);
@@ -119,10 +119,10 @@ fn has_control_character(bytes: &[u8]) -> bool {
         .fold(false, |found, byte| found | is_forbidden(*byte))
 }
 
-impl Announcements {
+impl ResponseAnnouncements {
     #[inline]
-    fn of(fields: &[Header<'_>]) -> Announcements {
-        let mut announced = Announcements::default();
+    fn of(fields: &[Header<'_>]) -> ResponseAnnouncements {
+        let mut announced = ResponseAnnouncements::default();
         for Header { name, value } in fields {
             if name.eq_ignore_ascii_case("content-length") {
                 for length in list_items(value).map(parse_length) {
@@ -132,8 +132,7 @@ impl Announcements {
                     announced.length = length;
                 }
             } else if name.eq_ignore_ascii_case("transfer-encoding") {
-                let last_coding = list_items(value).last().unwrap_or_default();
-                announced.is_chunked = Some(last_coding.eq_ignore_ascii_case(b"chunked"));
+                announced.is_chunked = Some(ends_with_chunked(value));
             } else if name.eq_ignore_ascii_case("connection") {
                 announced.wants_close |= has_item(value, "close");
             }

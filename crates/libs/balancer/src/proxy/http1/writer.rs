@@ -7,17 +7,17 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use hyper::body::Body as _;
 use hyper::{Method, Request, header};
-use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 
 use super::body_format::{BodyFormat, WrongLength};
 use super::error::Http1Error;
 use super::fields::{put_field, put_length};
 use crate::proxy::shared_stream::{SharedStream, WRITE_BYTES_MIN};
-use crate::proxy::tls::InstanceStream;
+use crate::proxy::tls::{InstanceStream, shut_down_without_waiting};
 use crate::proxy::upload::RequestBody;
 
 pub struct Writer {
@@ -157,13 +157,11 @@ impl From<WrongLength> for Http1Error {
 }
 
 impl Drop for Writer {
-    /// Discards unsent bytes, and shuts the stream down, including TLS, as far as that is possible
-    /// without waiting.
+    /// Discards unsent bytes, and shuts the stream down.
     fn drop(&mut self) {
         if !self.is_upgraded {
             self.stream.output().clear();
-            let mut context = Context::from_waker(Waker::noop());
-            let _ = Pin::new(&mut self.stream).poll_shutdown(&mut context);
+            shut_down_without_waiting(&mut self.stream);
         }
     }
 }

@@ -11,8 +11,8 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Uri, Version};
 
 use super::response::Recipient;
-use crate::proxy::head::headers::{has_item, list_items};
-use crate::proxy::http1::fields::{FieldSpace, parse_length};
+use crate::proxy::head::headers::has_item;
+use crate::proxy::http1::fields::{FieldSpace, ends_with_chunked, parse_length};
 use crate::proxy::http1::framing::Framing;
 use crate::proxy::http1::names;
 use crate::request_lines::Reader;
@@ -50,7 +50,7 @@ pub enum InvalidHead {
 
 /// What the header fields of a request say about its body and its connection.
 #[derive(Default)]
-struct Announcements {
+struct RequestAnnouncements {
     length: Option<u64>,
     /// True if there is a `Content-Length`, even one that is ignored.
     has_length_field: bool,
@@ -152,8 +152,8 @@ fn add_fields(
     fields: &[Header<'_>],
     source: &Bytes,
     headers: &mut HeaderMap,
-) -> Result<Announcements, InvalidHead> {
-    let mut announced = Announcements::default();
+) -> Result<RequestAnnouncements, InvalidHead> {
+    let mut announced = RequestAnnouncements::default();
     for field in fields {
         // httparse has already checked the characters of the name.
         let name = names::parse(field.name).map_err(|_| InvalidHead::NameTooLong)?;
@@ -171,8 +171,7 @@ fn add_fields(
                 Some(_) => return Err(InvalidHead::Length),
             }
         } else if name == TRANSFER_ENCODING {
-            let last_coding = list_items(field.value).last().unwrap_or_default();
-            announced.is_chunked = Some(last_coding.eq_ignore_ascii_case(b"chunked"));
+            announced.is_chunked = Some(ends_with_chunked(field.value));
         } else if name == CONNECTION {
             announced.wants_close |= has_item(field.value, "close");
             announced.wants_keep_alive |= has_item(field.value, "keep-alive");
