@@ -4,21 +4,21 @@
 //! for it often returns with the same empty list. One query for all proxies absorbs these answers.
 //! Otherwise, each change to the catalog would make all those proxies read their instances again.
 //!
-//! Invariant: a wait ends once the list is no longer empty, no matter when a proxy has joined it.
+//! Invariant: the first answer with an instance ends a wait, for every proxy that has joined it.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use tokio::time::timeout;
 use tribune_base::task::Task;
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_state::Body;
-use tribune_state::cache::Cache;
 use tribune_state::catalog::CatalogBody;
 
 use crate::control::{NextAnswer, QUIET_TIME_MAX};
+use crate::wait_table::WaitTable;
 
-/// The memory limit of the table of waits. An evicted wait keeps running, but cannot be joined.
+/// The memory limit of the table of waits.
 const WAITS_BYTES_MAX: usize = 4 << 20;
 /// The estimated memory for one wait in the table, not counting the texts in its key.
 const WAIT_FIXED_BYTES: usize = 200;
@@ -37,43 +37,44 @@ pub(crate) struct WaitKey {
 /// The running waits. Each cell is set when its wait ends. The task of one proxy runs the blocking
 /// queries, and if that task is cancelled, the task of another proxy takes over.
 #[derive(Default)]
-pub(crate) struct AbsenceWaits(Mutex<Cache<WaitKey, Weak<OnceCell<()>>, WAITS_BYTES_MAX>>);
+pub(crate) struct AbsenceWaits(Mutex<WaitTable<WaitKey, OnceCell<()>, WAITS_BYTES_MAX>>);
 
 impl AbsenceWaits {
-    /// Waits until the empty list of instances in `known` may have changed. `ask` starts a blocking
-    /// query for the answer that follows the given one.
+    /// Waits until the empty list of instances in `known` may have changed, but at most for
+    /// `QUIET_TIME_MAX`. `ask` starts a blocking query for the answer that follows the given one.
     pub async fn wait(
         &self,
         key: WaitKey,
-        mut known: Arc<SharedAnswer>,
+        known: Arc<SharedAnswer>,
         ask: impl Fn(&Arc<SharedAnswer>) -> Task<NextAnswer>,
     ) {
-        let is_filtered = key.is_filtered;
-        let skip_empty_answers = async || {
-            let began = Instant::now();
-            while began.elapsed() < QUIET_TIME_MAX
-                && let Some(next) = ask(&known).await
-                && is_empty(&next)
-                && next.answer().is_filtered == is_filtered
-            {
-                known = next;
-            }
-        };
         let wait = self.join_or_create(key);
-        wait.get_or_init(skip_empty_answers).await;
+        let end = wait.get_or_init(|| skip_empty_answers(known, ask));
+        let _ = timeout(QUIET_TIME_MAX, end).await;
     }
 
     fn join_or_create(&self, key: WaitKey) -> Arc<OnceCell<()>> {
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(wait) = waits.find(&key, |wait| wait.upgrade())
-            && !wait.initialized()
-        {
-            return wait;
+        let running = waits.find(&key).filter(|wait| !wait.initialized());
+        running.unwrap_or_else(|| {
+            let bytes = WAIT_FIXED_BYTES + key.datacenter.len() + key.query.len();
+            waits.insert(key, OnceCell::new(), bytes)
+        })
+    }
+}
+
+/// Repeats a blocking query until it ends without an answer, has an instance, or is empty for
+/// another reason than `known`.
+async fn skip_empty_answers(
+    mut known: Arc<SharedAnswer>,
+    ask: impl Fn(&Arc<SharedAnswer>) -> Task<NextAnswer>,
+) {
+    while let Some(next) = ask(&known).await {
+        let has_same_reason = next.answer().is_filtered == known.answer().is_filtered;
+        if !(is_empty(&next) && has_same_reason) {
+            return;
         }
-        let wait = Arc::new(OnceCell::new());
-        let bytes = WAIT_FIXED_BYTES + key.datacenter.len() + key.query.len();
-        waits.insert(key, Arc::downgrade(&wait), bytes);
-        wait
+        known = next;
     }
 }
 
@@ -86,18 +87,33 @@ mod tests {
     use std::task::{Context, Waker};
 
     use tokio::sync::oneshot;
+    use tokio::time::advance;
     use tribune_base::task::boxed;
     use tribune_cluster::Contact;
+    use tribune_state::catalog::Instance;
     use tribune_state::{Answer, Index, LogIndex};
 
     use super::*;
 
     fn empty_list(is_filtered: bool) -> Arc<SharedAnswer> {
+        list(Vec::new(), is_filtered)
+    }
+
+    fn list_with_an_instance() -> Arc<SharedAnswer> {
+        let instance = Instance {
+            node: Arc::default(),
+            service: Arc::default(),
+            checks: Vec::new().into(),
+        };
+        list(vec![instance], false)
+    }
+
+    fn list(instances: Vec<Instance>, is_filtered: bool) -> Arc<SharedAnswer> {
         let answer = Answer {
             index: Index(1),
             index_without_wait: Index(1),
             at: LogIndex(1),
-            body: Body::Catalog(CatalogBody::Instances(Vec::new())),
+            body: Body::Catalog(CatalogBody::Instances(instances)),
             is_filtered,
         };
         Arc::new(SharedAnswer::of_server(answer, Contact::default()))
@@ -140,10 +156,14 @@ mod tests {
         proxy.as_mut().poll(context).is_ready()
     }
 
-    #[test]
-    fn proxies_share_one_query_and_sleep_through_its_empty_answers() {
+    #[tokio::test(start_paused = true)]
+    async fn proxies_share_one_query_and_sleep_through_its_empty_answers() {
         let query_has_failed = None;
-        for last_answer in [Some(empty_list(true)), query_has_failed] {
+        for last_answer in [
+            Some(list_with_an_instance()),
+            Some(empty_list(true)),
+            query_has_failed,
+        ] {
             let world = World::default();
             let mut proxies = [world.proxy(), world.proxy()];
             for _ in 0..3 {
@@ -156,8 +176,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn another_proxy_takes_over_the_query_of_one_that_has_stopped() {
+    #[tokio::test(start_paused = true)]
+    async fn another_proxy_takes_over_the_query_of_one_that_has_stopped() {
         let world = World::default();
         let [mut first, mut second] = [world.proxy(), world.proxy()];
         assert!(!is_woken(&mut first) && !is_woken(&mut second));
@@ -165,5 +185,17 @@ mod tests {
         assert!(!is_woken(&mut second));
         world.answer(None);
         assert!(is_woken(&mut second));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn empty_answers_do_not_prolong_a_wait() {
+        let world = World::default();
+        let mut proxy = world.proxy();
+        assert!(!is_woken(&mut proxy));
+        advance(QUIET_TIME_MAX / 2).await;
+        world.answer(Some(empty_list(false)));
+        assert!(!is_woken(&mut proxy));
+        advance(QUIET_TIME_MAX / 2).await;
+        assert!(is_woken(&mut proxy));
     }
 }

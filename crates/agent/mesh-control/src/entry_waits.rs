@@ -7,21 +7,19 @@
 //! Invariant: a proxy joins only a wait for the same query with the same token, which began
 //! with the same rows at no later index. Any change of its rows therefore ends that wait.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::OnceCell;
 use tribune_base::task::Task;
 use tribune_cluster::shared_answer::{Rows, SharedAnswer};
-use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::config_entry::{EntryQuery, EntryRow};
 use tribune_state::{Caller, Index};
 
 use crate::control::NextAnswer;
+use crate::wait_table::WaitTable;
 
-/// Proxies that wait for the same configuration entries share one blocking query, which they find
-/// in the `EntryWaits` table. This is the table's memory limit, enough for about 10,000 services. A
-/// query that is evicted from the table keeps running, but no further proxy can find it.
+/// The memory limit of the `EntryWaits` table, enough for about 10,000 services.
 const WAITS_BYTES_MAX: usize = 8 << 20;
 /// The estimated memory for one blocking query in the `EntryWaits` table, not counting its ACL
 /// token and the names that it asks for.
@@ -30,10 +28,9 @@ const WAIT_FIXED_BYTES: usize = 320;
 type EntryRows = Rows<Vec<Arc<EntryRow>>>;
 type WaitKey = (Caller, EntryQuery);
 
-/// The running blocking queries, by token and query. The references are weak, so a query ends when
-/// the last proxy stops waiting for it.
+/// The running blocking queries, by token and query.
 #[derive(Default)]
-pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_MAX>>);
+pub(crate) struct EntryWaits(Mutex<WaitTable<WaitKey, SharedWait, WAITS_BYTES_MAX>>);
 
 /// One blocking query, for whose answer several proxies may be waiting.
 struct SharedWait {
@@ -69,32 +66,26 @@ impl EntryWaits {
     /// entries in `known`. This is another proxy's running query if that can be shared, and
     /// otherwise a new one.
     fn join_or_create(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
-        let new_wait = || {
-            Arc::new(SharedWait {
-                // `share` makes another handle to the same rows, without copying them.
-                initial_rows: known.share(),
-                answer: OnceCell::new(),
-            })
+        let new_wait = || SharedWait {
+            // `share` makes another handle to the same rows, without copying them.
+            initial_rows: known.share(),
+            answer: OnceCell::new(),
         };
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let running = waits
-            .find(&key, |wait| wait.upgrade())
-            .filter(|wait| !wait.answer.initialized());
+        let running = waits.find(&key).filter(|wait| !wait.answer.initialized());
         match running {
             // Another proxy has already started the same blocking query, but from a newer index
             // than the one that this proxy has seen. This proxy is behind, so it needs a separate
             // query, which will return at once. Leave the existing query in `waits`, where proxies
             // that are up to date can still share it.
-            Some(wait) if index(&wait.initial_rows) > index(known) => new_wait(),
+            Some(wait) if index(&wait.initial_rows) > index(known) => Arc::new(new_wait()),
             // Another proxy has already started the same blocking query, and at that time it had
             // the same configuration entries as this proxy has. Both proxies are waiting for those
             // entries to change, so they can share one query, even if their indexes differ.
             Some(wait) if *wait.initial_rows == **known => wait,
             _ => {
-                let wait = new_wait();
                 let bytes = WAIT_FIXED_BYTES + encoded_bytes(&key);
-                waits.insert(key, Arc::downgrade(&wait), bytes);
-                wait
+                waits.insert(key, new_wait(), bytes)
             }
         }
     }

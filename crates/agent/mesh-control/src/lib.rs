@@ -21,6 +21,7 @@ mod questions;
 pub mod roster;
 mod topics;
 pub mod updater;
+mod wait_table;
 
 pub use self::control::{MeshControl, MeshMemory, MeshSettings};
 pub use self::error::ControlError;
