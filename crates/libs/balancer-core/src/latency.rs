@@ -7,36 +7,44 @@
 //! - buckets 0 to 15 are 1 µs wide, and cover 0 to 16 µs;
 //! - buckets 16 to 23 are 2 µs wide, and cover 16 to 32 µs;
 //! - each further group of eight buckets is twice as wide as the group before it.
+//!
+//! The buckets are divided into *bands*, which are allocated when they get their first sample. The
+//! response times of most instances fall into only one or two of them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+const BANDS: usize = 5;
+const BUCKETS_PER_BAND: usize = 40;
 /// This many histogram buckets cover response times of up to two minutes.
-const BUCKETS: usize = 200;
+const BUCKETS: usize = BANDS * BUCKETS_PER_BAND;
 /// The histogram's buckets get wider as response times grow. Each range in which the time doubles,
 /// such as 16 to 32 µs or 32 to 64 µs, is divided into this many buckets of equal width.
 const BUCKETS_PER_DOUBLING: u64 = 8;
 
-/// Histograms of the response times in the current and the previous minute. The histograms take
-/// 1.6 kB, so they are only allocated when the first sample arrives.
+/// Histograms of the response times in the current and the previous minute.
 #[derive(Debug, Default)]
-pub struct Latencies(OnceLock<Box<[Minute; 2]>>);
+pub struct Latencies([OnceLock<Box<Band>>; BANDS]);
 
+/// The same range of buckets in the even and in the odd minute.
+type Band = [Minute; 2];
+
+/// The samples of one minute in one band.
 #[derive(Debug)]
 struct Minute {
-    /// The minute that this histogram covers, counted from the start of the balancer.
+    /// The minute that these buckets cover, counted from the start of the balancer.
     number: AtomicU64,
     /// The number of samples in each bucket.
-    buckets: [AtomicU32; BUCKETS],
+    buckets: [AtomicU32; BUCKETS_PER_BAND],
 }
 
 impl Default for Minute {
     fn default() -> Minute {
         Minute {
             number: AtomicU64::new(0),
-            buckets: [const { AtomicU32::new(0) }; BUCKETS],
+            buckets: [const { AtomicU32::new(0) }; BUCKETS_PER_BAND],
         }
     }
 }
@@ -49,7 +57,7 @@ impl Minute {
     }
 
     /// Adds this minute's samples to `counts`, bucket by bucket.
-    fn add_to(&self, counts: &mut [u64; BUCKETS]) {
+    fn add_to(&self, counts: &mut [u64]) {
         for (count, bucket) in counts.iter_mut().zip(&self.buckets) {
             *count += u64::from(bucket.load(Relaxed));
         }
@@ -60,10 +68,13 @@ impl Latencies {
     /// Records one response time. `now` is the time since the balancer started.
     pub fn add(&self, time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
-        let minutes = self.0.get_or_init(Box::default);
-        let [even, odd] = &**minutes;
+        let bucket = bucket_of(time);
+        let Some(band) = self.0.get(bucket / BUCKETS_PER_BAND) else {
+            return;
+        };
+        let [even, odd] = &**band.get_or_init(Box::default);
         let minute = if number.is_multiple_of(2) { even } else { odd };
-        // The first thread to see a new minute clears the histogram. A sample that another thread
+        // The first thread to see a new minute clears its buckets. A sample that another thread
         // records at the same moment may be lost.
         if minute.number.load(Relaxed) != number {
             let previous_number = minute.number.swap(number, Relaxed);
@@ -71,8 +82,8 @@ impl Latencies {
                 minute.clear();
             }
         }
-        if let Some(bucket) = minute.buckets.get(bucket_of(time)) {
-            bucket.fetch_add(1, Relaxed);
+        if let Some(count) = minute.buckets.get(bucket % BUCKETS_PER_BAND) {
+            count.fetch_add(1, Relaxed);
         }
     }
 
@@ -81,11 +92,14 @@ impl Latencies {
     pub fn p50_and_p99(&self, now: Duration) -> [Duration; 2] {
         let current_number = now.as_secs() / 60;
         let mut counts = [0_u64; BUCKETS];
-        if let Some(minutes) = self.0.get() {
+        for (band, band_counts) in self.0.iter().zip(counts.chunks_mut(BUCKETS_PER_BAND)) {
+            let Some(minutes) = band.get() else {
+                continue;
+            };
             for minute in minutes.as_slice() {
                 let is_recent = minute.number.load(Relaxed) + 1 >= current_number;
                 if is_recent {
-                    minute.add_to(&mut counts);
+                    minute.add_to(band_counts);
                 }
             }
         }
@@ -156,14 +170,21 @@ mod tests {
     }
 
     #[test]
+    fn only_the_bands_with_samples_take_memory() {
+        let latencies = Latencies::default();
+        let allocated_bands = || latencies.0.iter().filter_map(OnceLock::get).count();
+        assert_eq!(allocated_bands(), 0);
+        for ms in [10, 20, 100] {
+            latencies.add(Duration::from_millis(ms), Duration::ZERO);
+        }
+        assert_eq!(allocated_bands(), 1);
+    }
+
+    #[test]
     fn quantiles_are_those_of_the_last_minutes() {
         let latencies = Latencies::default();
         let ms = Duration::from_millis;
         assert_eq!(latencies.p50_and_p99(ms(0)), [Duration::ZERO; 2]);
-        assert!(
-            latencies.0.get().is_none(),
-            "an instance without requests needs no buckets"
-        );
         for number in 1..=100 {
             latencies.add(ms(number), ms(59_000));
         }

@@ -68,7 +68,7 @@ pub struct Table {
 /// The services that declare routes for exactly the same requests, and their merged route.
 #[derive(Clone, Default)]
 struct Group {
-    services: Arc<BTreeSet<String>>,
+    services: Arc<SortedSet<String>>,
     entry: Option<Arc<Entry>>,
     warnings: Arc<SortedSet<Warning>>,
 }

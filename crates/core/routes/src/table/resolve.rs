@@ -297,6 +297,7 @@ impl Resolved {
         }
         for own in self.backends.values_mut() {
             unions.add_united_to(own);
+            own.shrink_to_fit();
         }
     }
 }

@@ -138,6 +138,7 @@ fn add_splits(route: &mut Route, more: Vec<Split>) {
         splits.extend(more);
         splits.order_by(|one, other| one.backend.cmp(&other.backend));
         splits.dedup_by(|one, other| one.backend == other.backend);
+        splits.shrink_to_fit();
     }
 }
 
