@@ -67,10 +67,19 @@ struct Agents {
 }
 
 fn run_against(
+    command: (&Command, &str),
+    agents: Agents,
+    journal: Option<Journal>,
+) -> (String, Option<Progress>) {
+    let (error, after) = error_and_journal(command, agents, journal);
+    (error, after.map(|journal| journal.progress))
+}
+
+fn error_and_journal(
     (command, own_flags): (&Command, &str),
     Agents { tribune, consul }: Agents,
     journal: Option<Journal>,
-) -> (String, Option<Progress>) {
+) -> (String, Option<Journal>) {
     let temporary = tempfile::tempdir().unwrap();
     let mut words: Vec<_> = own_flags.split_whitespace().map(String::from).collect();
     words.extend([
@@ -99,7 +108,7 @@ fn run_against(
     let journal = std::fs::read(path).ok();
     (
         error,
-        journal.map(|bytes| serde_json::from_slice::<Journal>(&bytes).unwrap().progress),
+        journal.map(|bytes| serde_json::from_slice(&bytes).unwrap()),
     )
 }
 
@@ -348,6 +357,37 @@ fn servers_that_were_wiped_in_the_gap_get_the_keys_of_the_pool_again() {
             "{key}: {error}"
         );
     }
+}
+
+#[test]
+fn a_run_that_ends_during_a_copy_has_already_forgotten_the_marker() {
+    let keys = json!([{ "Keys": { "of-pool": 1 } }]);
+    // This Tribune has no snapshot to give, which ends the run.
+    let tribune = agent(json!({
+        PATH: cluster(Mode::Standby),
+        KEYS_PATH: keys,
+        "/v1/agent/self": {},
+        "/v1/agent/members": [],
+        "/v1/catalog/nodes": [],
+        "/v1/session/list": [],
+    }));
+    let consul = agent(json!({
+        HEALTH_PATH: {},
+        KEYS_PATH: keys,
+        RAFT_PATH: { "Servers": [{ "ID": "known" }] },
+        "/v1/agent/members": [member("consul")],
+        "/v1/query": [{ "ID": "1", "Name": marker::name("") }],
+    }));
+    let journal = Journal {
+        progress: Progress::Copied,
+        is_marked: true,
+        server_ids: vec!["known".into()],
+        ..Journal::default()
+    };
+    let agents = Agents { tribune, consul };
+    let (error, after) = error_and_journal((&COMMAND, ""), agents, Some(journal));
+    assert!(error.contains("snapshot"), "{error}");
+    assert!(!after.unwrap().is_marked);
 }
 
 #[test]
