@@ -42,7 +42,8 @@ pub use self::cause::{Cause, Failure, TokenUse};
 pub use self::list::ActivityList;
 pub use self::record::{Record, Sample};
 pub use self::report::{
-    ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, Report, Reporter, ReporterKind,
+    ActivityReport, Counts, Failing, LastFailure, REPORT_BYTES_MAX, REPORT_ROUTES_MAX, Report,
+    Reporter, ReporterKind,
 };
 pub use self::schedule::{Delivery, REPORT_INTERVAL, SAMPLE_INTERVAL, Schedule};
 pub use self::server_notes::{Repair, ServerNotes};

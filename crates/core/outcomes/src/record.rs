@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::activity::Activity;
+use crate::activity::{Activity, Part};
 use crate::cause::Failure;
 use crate::report::{ActivityReport, Counts, Failing, LastFailure};
 use crate::streak::Streak;
@@ -116,6 +116,11 @@ impl Record {
         !self.samples.is_empty() || self.streak.is_some()
     }
 
+    /// True for a route that had requests in the last minute, and is not failing.
+    pub fn is_working_route(&self, now: Duration) -> bool {
+        self.activity.part == Part::Route && !self.samples.is_empty() && self.failing(now).is_none()
+    }
+
     pub fn has_succeeded(&self) -> bool {
         self.has_succeeded
     }
@@ -175,7 +180,6 @@ pub(crate) fn whole_ms(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::activity::Part;
 
     /// Each character of `seconds` is one sample: `x` for failures only, `o` for successes only,
     /// `5` for half of each, `2` for one failure in five, `1` for one in a hundred, and `.` for no

@@ -12,6 +12,8 @@ use crate::server_notes::ServerNotes;
 
 /// The largest encoded report. The leader has room for at least a dozen of this size.
 pub const REPORT_BYTES_MAX: usize = 48 << 10;
+/// More routes than this never fit into [`REPORT_BYTES_MAX`], however short their names are.
+pub const REPORT_ROUTES_MAX: usize = 600;
 /// Limits how many names one report lists whose lookups have never found an instance. Clients can
 /// look up any number of made-up names.
 const UNRESOLVED_NAMES_MAX: usize = 64;

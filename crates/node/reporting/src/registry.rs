@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_outcomes::balancer::BalancerState;
-use tribune_outcomes::{Activity, ActivityReport, Report, Reporter, UnresolvedNames};
+use tribune_outcomes::{
+    Activity, ActivityReport, REPORT_ROUTES_MAX, Record, Report, Reporter, UnresolvedNames,
+};
 use tribune_sorted::SortedMap;
 
 use crate::tracker::Tracker;
@@ -62,10 +64,24 @@ impl Outcomes {
 
     /// Returns what has recently happened in each activity that is in use, up to the last sample.
     pub fn activities(&self) -> Vec<ActivityReport> {
+        self.activities_with_at_most(usize::MAX)
+    }
+
+    /// Like [`Outcomes::activities`], but stops listing working routes after `working_routes_max`.
+    fn activities_with_at_most(&self, working_routes_max: usize) -> Vec<ActivityReport> {
         let registry = self.registry();
         let now = registry.started_at.elapsed();
+        let mut working_routes = 0;
+        let mut is_listed = |record: &Record| {
+            if record.is_working_route(now) {
+                working_routes += 1;
+                working_routes <= working_routes_max
+            } else {
+                record.is_in_use()
+            }
+        };
         let reports = registry.trackers.values().filter_map(|tracker| {
-            tracker.read(|record| record.is_in_use().then(|| record.report(now)))
+            tracker.read(|record| is_listed(record).then(|| record.report(now)))
         });
         reports.collect()
     }
@@ -80,10 +96,19 @@ impl Outcomes {
         }
     }
 
-    /// Builds this process's report for the servers. It covers the activities up to the last call
-    /// of `sample`, and the state of the load balancers.
+    /// Builds this process's report. It covers the activities up to the last call of `sample`, and
+    /// the state of the load balancers.
     pub fn report(&self, reporter: Reporter) -> Report {
-        let mut activities = self.activities();
+        self.report_of(reporter, self.activities())
+    }
+
+    /// Like [`Outcomes::report`], but spends no time on the working routes for which a message to
+    /// the servers has no room.
+    pub(crate) fn report_to_send(&self, reporter: Reporter) -> Report {
+        self.report_of(reporter, self.activities_with_at_most(REPORT_ROUTES_MAX))
+    }
+
+    fn report_of(&self, reporter: Reporter, mut activities: Vec<ActivityReport>) -> Report {
         let mut registry = self.registry();
         registry.unresolved_names.track_and_filter(&mut activities);
         let balancers = registry.balancers.values().cloned().collect();
@@ -155,5 +180,31 @@ mod tests {
 
         drop(reload);
         assert!(failures_after(&outcomes, 1).await.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_to_send_skips_only_routes_that_would_not_fit() {
+        let outcomes = Outcomes::default();
+        outcomes.set_balancer(BalancerState::default());
+        let route = |number: usize| {
+            outcomes.tracker(Activity {
+                name: format!("{number:04}"),
+                ..Activity::of(Part::Route)
+            })
+        };
+        let working: Vec<Tracker> = (0..2 * REPORT_ROUTES_MAX).map(route).collect();
+        working.iter().for_each(Tracker::succeeded);
+        let last = route(9999);
+        for _ in 0..10 {
+            last.failed(Cause::Unknown, &"refused");
+            outcomes.sample();
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+
+        let report = outcomes.report_to_send(Reporter::default());
+        assert_eq!(report.failing().count(), 1);
+        assert_eq!(report.activities.len(), 1 + REPORT_ROUTES_MAX);
+        let received = Report::from_json(&report.into_json()).unwrap();
+        assert!(received.activities.len() < REPORT_ROUTES_MAX);
     }
 }
