@@ -19,7 +19,8 @@ impl<Key: Ord, Wait, const BYTES_MAX: usize> WaitTable<Key, Wait, BYTES_MAX> {
         self.0.find(key, |wait| wait.upgrade())
     }
 
-    /// Lets other proxies find `wait`, in place of any earlier one with this key.
+    /// Stores `wait` under `key`, and replaces any earlier one. `bytes` is the estimated size of
+    /// the entry. The wait can be found only while a clone of the returned `Arc` exists.
     pub fn insert(&mut self, key: Key, wait: Wait, bytes: usize) -> Arc<Wait> {
         let wait = Arc::new(wait);
         self.0.insert(key, Arc::downgrade(&wait), bytes);

@@ -1,24 +1,23 @@
-//! Estimates quantiles of an instance's response times over the last two minutes. Threads record
-//! samples without taking a lock.
+//! Estimates quantiles of an instance's response times in the current and the previous minute.
+//! Threads record samples without taking a lock.
 //!
 //! There are two histograms, one for even and one for odd minutes. Each is cleared when it gets its
-//! first sample in a new minute. The buckets grow with the times that they count:
+//! first sample in a new minute. Buckets for longer response times are wider:
 //!
 //! - buckets 0 to 15 are 1 µs wide, and cover 0 to 16 µs;
 //! - buckets 16 to 23 are 2 µs wide, and cover 16 to 32 µs;
 //! - each further group of eight buckets is twice as wide as the group before it.
-//!
-//! The buckets are divided into *bands*, which are allocated when they get their first sample. The
-//! response times of most instances fall into only one or two of them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+/// A *band* is a range of consecutive buckets, which is allocated at its first sample. The response
+/// times of most instances fall into only one or two bands.
 const BANDS: usize = 5;
 const BUCKETS_PER_BAND: usize = 40;
-/// This many histogram buckets cover response times of up to two minutes.
+/// The buckets cover response times of up to 134 s. Longer ones count in the last bucket.
 const BUCKETS: usize = BANDS * BUCKETS_PER_BAND;
 /// The histogram's buckets get wider as response times grow. Each range in which the time doubles,
 /// such as 16 to 32 µs or 32 to 64 µs, is divided into this many buckets of equal width.
@@ -66,9 +65,9 @@ impl Minute {
 
 impl Latencies {
     /// Records one response time. `now` is the time since the balancer started.
-    pub fn add(&self, time: Duration, now: Duration) {
+    pub fn add(&self, response_time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
-        let bucket = bucket_of(time);
+        let bucket = bucket_of(response_time);
         let Some(band) = self.0.get(bucket / BUCKETS_PER_BAND) else {
             return;
         };

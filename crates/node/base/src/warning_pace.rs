@@ -1,4 +1,4 @@
-//! Keeps a failure that every request or connection meets from flooding the log.
+//! Limits how often a warning is logged, so that a repeated failure does not flood the log.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -19,7 +19,7 @@ impl WarningPace {
         }
     }
 
-    /// Returns true if a warning is allowed now, and then starts the next interval.
+    /// Returns true if a warning is allowed now. If so, the next interval starts.
     pub fn claim(&self) -> bool {
         let mut warned_at = self
             .warned_at

@@ -62,7 +62,8 @@ impl Outcomes {
         self.registry().balancers.remove(address);
     }
 
-    /// Returns what has recently happened in each activity that is in use, up to the last sample.
+    /// Returns a report for each activity that was attempted in the last minute or is still
+    /// failing, as of the last call of [`Outcomes::sample`].
     pub fn activities(&self) -> Vec<ActivityReport> {
         self.activities_with_at_most(usize::MAX)
     }
@@ -102,8 +103,8 @@ impl Outcomes {
         self.report_of(reporter, self.activities())
     }
 
-    /// Like [`Outcomes::report`], but spends no time on the working routes for which a message to
-    /// the servers has no room.
+    /// Like [`Outcomes::report`], but lists at most `REPORT_ROUTES_MAX` working routes, because
+    /// more never fit into a message to the servers.
     pub(crate) fn report_to_send(&self, reporter: Reporter) -> Report {
         self.report_of(reporter, self.activities_with_at_most(REPORT_ROUTES_MAX))
     }
@@ -115,8 +116,8 @@ impl Outcomes {
         Report::new(reporter, activities, balancers)
     }
 
-    /// Returns the service names whose lookups have found nothing, and that the agent should now
-    /// ask a server about. Names that the server has never seen are kept out of the reports.
+    /// Returns the service names to ask a server about, because looking them up has found nothing.
+    /// Names that the server has never seen are kept out of the reports.
     pub fn names_to_ask_about(&self) -> Vec<String> {
         let now = self.now();
         self.registry().unresolved_names.names_to_ask_about(now)
@@ -203,7 +204,8 @@ mod tests {
 
         let report = outcomes.report_to_send(Reporter::default());
         assert_eq!(report.failing().count(), 1);
-        assert_eq!(report.activities.len(), 1 + REPORT_ROUTES_MAX);
+        let whole = outcomes.report(Reporter::default());
+        assert_eq!(report.activities, whole.activities[..=REPORT_ROUTES_MAX]);
         let received = Report::from_json(&report.into_json()).unwrap();
         assert!(received.activities.len() < REPORT_ROUTES_MAX);
     }

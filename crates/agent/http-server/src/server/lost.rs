@@ -7,7 +7,7 @@ use tribune_base::warning_pace::WarningPace;
 
 use crate::clients::ConnectionLimit;
 
-/// A server that is overloaded loses many connections, but warns at most this often.
+/// The shortest time between two warnings of the same kind.
 pub const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a server has not served a connection.
@@ -30,7 +30,7 @@ pub enum LostConnection {
 }
 
 /// Paces the warnings about each kind of lost connection separately, so that a frequent kind does
-/// not hide another.
+/// not hide another. Refused certificates get no warning here, because the handshake logs them.
 pub struct LossWarnings {
     client_limit: WarningPace,
     total_limit: WarningPace,
@@ -48,7 +48,7 @@ impl Default for LossWarnings {
 }
 
 impl LossWarnings {
-    /// Returns true if the server should warn now, and then starts the next interval.
+    /// Returns true if the server should warn now. If so, the next interval starts.
     pub fn claim(&self, lost: &LostConnection) -> bool {
         match lost {
             LostConnection::OverLimit { limit, .. } => match limit {
@@ -56,7 +56,6 @@ impl LossWarnings {
                 ConnectionLimit::Total => self.total_limit.claim(),
             },
             LostConnection::NotAccepted(_) => self.not_accepted.claim(),
-            // The handshake logs its own failures.
             LostConnection::CertificateRefused { .. } => false,
         }
     }

@@ -1,6 +1,7 @@
 //! Asks a service for the page that replaces an error response.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode};
@@ -10,10 +11,11 @@ use tribune_balancer::proxy::router::{Substitute, SubstituteError};
 use tribune_base::warning_pace::WarningPace;
 use tribune_routes::model;
 
-use super::STEP_WARNING_INTERVAL;
 use super::headers::{PER_MESSAGE_HEADERS, host_of};
 use crate::backends::{Backends, Slot};
 
+/// How often the step may warn that the server of the error pages is failing.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The bytes that are escaped in a query. Source: RFC 3986, section 2.3.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -40,7 +42,7 @@ impl ErrorPages {
         ErrorPages {
             settings: settings.clone(),
             server: backends.slot(&settings.backend, is_tcp),
-            warnings: WarningPace::new(STEP_WARNING_INTERVAL),
+            warnings: WarningPace::new(WARNING_INTERVAL),
         }
     }
 

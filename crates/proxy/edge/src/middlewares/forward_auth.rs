@@ -24,10 +24,11 @@ use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, remove_headers_if,
 use tribune_base::warning_pace::WarningPace;
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
-use super::STEP_WARNING_INTERVAL;
 use super::headers::{PER_MESSAGE_HEADERS, X_REAL_IP, are_alike, cookie_name, set};
 use crate::backends::{Backends, Slot};
 
+/// How often the step may warn that the authentication server is failing.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
@@ -118,7 +119,7 @@ impl ForwardAuth {
             settings: auth.clone(),
             server,
             endpoint,
-            warnings: WarningPace::new(STEP_WARNING_INTERVAL),
+            warnings: WarningPace::new(WARNING_INTERVAL),
         })
     }
 

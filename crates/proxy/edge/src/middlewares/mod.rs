@@ -15,7 +15,6 @@ pub(crate) mod rate_limit;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
@@ -33,9 +32,6 @@ use self::in_flight::InFlight;
 use self::owner::StepOwner;
 use self::rate_limit::RateLimit;
 use crate::backends::Backends;
-
-/// How often a step may warn that a server it calls, such as the one for error pages, is failing.
-const STEP_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A configured `Step`, together with the state that it needs to run, such as its counters.
 pub(crate) enum PlannedStep {

@@ -377,7 +377,6 @@ async fn confirm(
     Ok(())
 }
 
-/// A proxy calls the services that follow its own.
 /// Registers the instance behind a proxy. Callers watch its health too.
 fn instance(proxy: usize) -> Request {
     let service = proxy / PROXIES_PER_SERVICE;
@@ -385,6 +384,7 @@ fn instance(proxy: usize) -> Request {
     put("agent/service/register", body)
 }
 
+/// A proxy calls the services that follow its own.
 fn registration(proxy: usize, services: usize) -> Request {
     let service = proxy / PROXIES_PER_SERVICE;
     let upstream = |step: usize| {

@@ -224,7 +224,7 @@ fn the_last_hop_of_a_request_with_an_unread_body_ends_the_connection() {
 }
 
 #[test]
-fn the_last_hop_of_a_request_with_a_withheld_body_ends_the_connection() {
+fn the_last_hop_of_a_request_with_a_withheld_body_announces_the_close() {
     let world = World::start(LoadBalancer::default(), &[answers]);
     let headers = "Host: web\r\nMax-Forwards: 0\r\nExpect: 100-continue\r\nContent-Length: 1\r\n";
     let mut client = peers::client_with(&world, &format!("OPTIONS / HTTP/1.1\r\n{headers}\r\n"));
