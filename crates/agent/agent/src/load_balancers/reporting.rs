@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, spawn_blocking};
 use tribune_front_door::{CertificateFile, RouteTraffic, UpdateFailures};
 use tribune_ordering::Order as _;
 use tribune_outcomes::SAMPLE_INTERVAL;
@@ -33,7 +34,7 @@ const PROBLEM_TIME_MIN: Duration = Duration::from_secs(5);
 /// Owns the background tasks that report on this process's load balancers for `tribune status`.
 /// Dropping it ends the tasks, and with them the reports.
 pub(super) struct Reporting {
-    balancers: watch::Sender<Vec<Monitored>>,
+    balancers: watch::Sender<Arc<Vec<Monitored>>>,
     tasks: JoinSet<()>,
 }
 
@@ -66,6 +67,15 @@ pub(super) enum Monitor {
     FrontDoor(tribune_front_door::Observer),
 }
 
+/// What a balancer has to report at one moment.
+struct Sample {
+    update_failure: Option<Failure>,
+    /// The requests since the previous sample.
+    traffic: Vec<RouteTraffic>,
+    /// `None` unless the balancer reports regularly.
+    state: Option<BalancerState>,
+}
+
 impl Reporting {
     pub fn start(outcomes: Outcomes, data_dir: Option<&Path>, first: Vec<Monitored>) -> Reporting {
         let previous_run = data_dir.map(removals::load).unwrap_or_default();
@@ -75,13 +85,13 @@ impl Reporting {
             let saving = removals::keep_saving(data_dir.to_owned(), removals.watch_expected());
             tasks.spawn(boxed(saving));
         }
-        let (balancers, changes) = watch::channel(first);
+        let (balancers, changes) = watch::channel(Arc::new(first));
         tasks.spawn(boxed(keep_recording(outcomes, removals, changes)));
         Reporting { balancers, tasks }
     }
 
     pub fn replace(&self, balancers: Vec<Monitored>) {
-        self.balancers.send_replace(balancers);
+        self.balancers.send_replace(Arc::new(balancers));
     }
 
     /// Stops the background tasks, and waits for them to end. The process's next status report then
@@ -94,31 +104,29 @@ impl Reporting {
 async fn keep_recording(
     outcomes: Outcomes,
     mut removals: Removals,
-    mut changes: watch::Receiver<Vec<Monitored>>,
+    mut changes: watch::Receiver<Arc<Vec<Monitored>>>,
 ) {
     let routes = RouteTrackers::new(&outcomes);
     let mut records = BTreeMap::<SocketAddr, BalancerRecord>::new();
     loop {
-        {
-            let balancers = changes.borrow_and_update();
-            records.retain(|address, _| balancers.iter().any(|known| known.address == *address));
-            for balancer in balancers.iter() {
-                let record = records
-                    .entry(balancer.address)
-                    .or_insert_with(|| BalancerRecord::new(&outcomes, balancer.address));
-                let update_failure = balancer.update_failure();
-                let traffic = balancer.take_traffic();
-                if balancer.reports_regularly && !traffic.is_empty() {
-                    removals.note_request(&balancer.listeners);
-                }
-                balancer.record_traffic(traffic, &routes, update_failure.as_ref());
-                record.test_ports(balancer);
-                record.record_update(update_failure);
-                record.describe(balancer, BALANCERS_BYTES_MAX / balancers.len());
+        let balancers = changes.borrow_and_update().clone();
+        let samples = take_samples(balancers.clone()).await;
+        records.retain(|address, _| balancers.iter().any(|known| known.address == *address));
+        for (balancer, sample) in balancers.iter().zip(samples) {
+            let record = records
+                .entry(balancer.address)
+                .or_insert_with(|| BalancerRecord::new(&outcomes, balancer.address));
+            if balancer.reports_regularly && !sample.traffic.is_empty() {
+                removals.note_request(&balancer.listeners);
             }
-            let listeners = balancers.iter().flat_map(|balancer| &balancer.listeners);
-            removals.update(&listeners.copied().collect());
+            balancer.record_traffic(sample.traffic, &routes, sample.update_failure.as_ref());
+            record.test_ports(balancer);
+            record.record_update(sample.update_failure);
+            record.describe(sample.state, BALANCERS_BYTES_MAX / balancers.len());
         }
+        let listeners = balancers.iter().flat_map(|balancer| &balancer.listeners);
+        removals.update(&listeners.copied().collect());
+
         let needs_samples = !records.is_empty() || !removals.is_idle();
         tokio::select! {
             () = sleep(SAMPLE_INTERVAL), if needs_samples => {}
@@ -131,7 +139,25 @@ async fn keep_recording(
     }
 }
 
+/// Samples each balancer. This visits all routes, so it runs on another thread, where it does not
+/// hold up the updates from the catalog.
+async fn take_samples(balancers: Arc<Vec<Monitored>>) -> Vec<Sample> {
+    if balancers.is_empty() {
+        return Vec::new();
+    }
+    let sampling = spawn_blocking(move || balancers.iter().map(Monitored::sample).collect());
+    sampling.await.unwrap_or_default()
+}
+
 impl Monitored {
+    fn sample(&self) -> Sample {
+        Sample {
+            update_failure: self.update_failure(),
+            traffic: self.take_traffic(),
+            state: self.reports_regularly.then(|| self.state()),
+        }
+    }
+
     fn update_failure(&self) -> Option<Failure> {
         match &self.monitor {
             Monitor::Plain { updates, .. } => updates.current(),
@@ -249,13 +275,12 @@ impl BalancerRecord {
     }
 
     /// Sets what the reports say about the balancer, in at most `bytes_max` bytes.
-    fn describe(&mut self, balancer: &Monitored, bytes_max: usize) {
-        if !balancer.reports_regularly {
+    fn describe(&mut self, state: Option<BalancerState>, bytes_max: usize) {
+        let Some(mut state) = state else {
             // A reload may have turned a front door into a plain balancer.
             self.certificates.clear();
             return self.outcomes.remove_balancer(&self.address);
-        }
-        let mut state = balancer.state();
+        };
         let failing_for = self.updates_failing_since.map(|since| since.elapsed());
         if failing_for.is_none_or(|time| time < PROBLEM_TIME_MIN) {
             state.failures.clear();
