@@ -15,17 +15,19 @@ const REMOVED_MS_MAX: u64 = 24 * 3_600_000;
 const REMOVED_SERVICES_MAX: usize = 2000;
 
 /// The services that are in the catalog, and those that were recently removed from it. All names
-/// are in lower case. Clones share the maps, because every run of the diagnosis makes a clone.
+/// are in lower case. Clones share the lists, because every run of the diagnosis makes a clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownServices {
     /// The index of the catalog from which `current` was read.
     index: Option<Index>,
-    current: Arc<SortedMap<ServiceName, Sighting>>,
+    /// Sorted by name, like the catalog's services.
+    current: Arc<Vec<Sighting>>,
     removed: Arc<SortedMap<ServiceName, Removal>>,
 }
 
 #[derive(Clone, Debug)]
 struct Sighting {
+    service: ServiceName,
     /// The index of the service's last change.
     index: Index,
     /// The node of one of its instances.
@@ -39,6 +41,12 @@ struct Removal {
     node: Option<NodeName>,
 }
 
+/// The result of comparing the known services with the catalog.
+struct Comparison {
+    current: Vec<Sighting>,
+    vanished: Vec<Sighting>,
+}
+
 impl KnownServices {
     pub fn observe(&mut self, view: &View, now_ms: u64) {
         let index = Some(view.catalog_index());
@@ -47,16 +55,14 @@ impl KnownServices {
         }
         self.index = index;
 
-        let current = self.services_in(view);
+        let Comparison { current, vanished } = self.compare_with(view);
         let removed = Arc::make_mut(&mut self.removed);
-        for (service, sighting) in self.current.iter() {
-            if !current.contains_key(service) {
-                let removal = Removal {
-                    at_ms: now_ms,
-                    node: Some(sighting.node.clone()),
-                };
-                removed.insert(service.clone(), removal);
-            }
+        for Sighting { service, node, .. } in vanished {
+            let removal = Removal {
+                at_ms: now_ms,
+                node: Some(node),
+            };
+            removed.insert(service, removal);
         }
         // If too many services were removed, remember them for a shorter time.
         let mut age_ms_max = REMOVED_MS_MAX;
@@ -70,21 +76,31 @@ impl KnownServices {
         self.current = Arc::new(current);
     }
 
-    /// Returns the services in the catalog. For a service that has not changed, this reuses the
-    /// node from `self.current`, which saves looking up its instances in a large catalog.
-    fn services_in(&self, view: &View) -> SortedMap<ServiceName, Sighting> {
+    /// Walks through the known services and the catalog's services side by side. Both are sorted,
+    /// so only a service that has changed needs a lookup.
+    fn compare_with(&self, view: &View) -> Comparison {
         let catalog = view.catalog();
-        let mut services = SortedMap::new();
+        let mut current = Vec::with_capacity(self.current.len());
+        let mut vanished = Vec::new();
+        let mut earlier = self.current.iter().peekable();
         for (service, index) in catalog.service_indexes() {
-            let node = match self.current.get(service) {
+            while let Some(missing) = earlier.next_if(|known| known.service < *service) {
+                vanished.push(missing.clone());
+            }
+            let node = match earlier.next_if(|known| known.service == *service) {
                 Some(known) if known.index == index => Some(&known.node),
                 _ => catalog.instances(service).next().map(|row| &row.node),
             };
-            if let Some(node) = node.cloned() {
-                services.insert(service.clone(), Sighting { index, node });
+            if let Some(node) = node {
+                current.push(Sighting {
+                    service: service.clone(),
+                    index,
+                    node: node.clone(),
+                });
             }
         }
-        services
+        vanished.extend(earlier.cloned());
+        Comparison { current, vanished }
     }
 
     /// Takes in the removed services that another server has told this one about.
@@ -102,7 +118,10 @@ impl KnownServices {
     }
 
     pub fn has_seen(&self, service: &ServiceName) -> bool {
-        self.current.contains_key(service) || self.was_removed(service)
+        let position = self
+            .current
+            .binary_search_by(|known| known.service.cmp(service));
+        position.is_ok() || self.was_removed(service)
     }
 
     pub fn was_removed(&self, service: &ServiceName) -> bool {

@@ -250,6 +250,24 @@ fn a_new_server_learns_from_the_others_that_a_service_has_existed() {
 }
 
 #[test]
+fn a_removed_service_is_remembered_wherever_its_name_sorts() {
+    let services = ["api", "db", "web"];
+    for removed in services {
+        let mut world = World::formed();
+        for service in services {
+            let node = if service == removed { "n1" } else { "n2" };
+            world.set_instance(node, service, "passing");
+        }
+        world.expect(&[]);
+        world.remove_node("n1");
+        for name in [removed, "never"] {
+            world.report("n2", Part::Dns, name, Cause::NoInstance);
+        }
+        assert_eq!(world.ids(), [format!("service-missing/{removed}")]);
+    }
+}
+
+#[test]
 fn removing_a_crashed_service_repairs_nothing() {
     let mut world = World::formed();
     world.set_instance("n1", "shop", "critical");
