@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use tribune_base::warning_pace::WarningPace;
 use tribune_gossip::{Member, MemberEvent, MemberStatus, Notice};
 
 /// The minimum time between two warnings of the same kind that other agents cause, since they can
@@ -13,11 +13,10 @@ use tribune_gossip::{Member, MemberEvent, MemberStatus, Notice};
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs gossip events, and remembers when each kind of warning was last written.
-#[derive(Debug, Default)]
 pub struct Log {
-    name_conflict_at: Option<Instant>,
-    accused_at: Option<Instant>,
-    refused_at: Option<Instant>,
+    name_conflicts: WarningPace,
+    accusations: WarningPace,
+    refusals: WarningPace,
     /// The addresses outside the allowed networks for which a warning has already been logged.
     not_allowed: HashSet<IpAddr>,
 }
@@ -26,6 +25,17 @@ pub struct Log {
 /// with one warning per address. After this many addresses, further ones are logged only at DEBUG,
 /// so that they cannot flood the log.
 pub const NOT_ALLOWED_MAX: usize = 64;
+
+impl Default for Log {
+    fn default() -> Log {
+        Log {
+            name_conflicts: WarningPace::new(REPEAT_INTERVAL),
+            accusations: WarningPace::new(REPEAT_INTERVAL),
+            refusals: WarningPace::new(REPEAT_INTERVAL),
+            not_allowed: HashSet::new(),
+        }
+    }
+}
 
 impl Log {
     pub fn member(&self, event: MemberEvent, member: &Member) {
@@ -52,7 +62,7 @@ impl Log {
                 address,
                 other,
             } => {
-                if may_warn(&mut self.name_conflict_at, notice) {
+                if may_warn(&self.name_conflicts, notice) {
                     warn!(
                         node = &**name, %address, %other,
                         "two agents have the same node name: the other one is ignored until the \
@@ -61,7 +71,7 @@ impl Log {
                 }
             }
             Notice::Accused { by } => {
-                if may_warn(&mut self.accused_at, notice) {
+                if may_warn(&self.accusations, notice) {
                     warn!(
                         node = &**by,
                         "another agent got no answer from this one: the machine or its network is \
@@ -70,7 +80,7 @@ impl Log {
                 }
             }
             Notice::Refused { from, error } => {
-                if may_warn(&mut self.refused_at, notice) {
+                if may_warn(&self.refusals, notice) {
                     warn!(%from, %error, "ignored a gossip message");
                 }
             }
@@ -99,13 +109,11 @@ impl Log {
     }
 }
 
-/// Returns true, and updates `last_warned_at`, if it is time for another warning of this kind.
-/// Otherwise, logs the notice at DEBUG.
-fn may_warn(last_warned_at: &mut Option<Instant>, notice: &Notice) -> bool {
-    if last_warned_at.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
+/// Returns true if another warning of this kind is due. Otherwise, logs the notice at DEBUG.
+fn may_warn(pace: &WarningPace, notice: &Notice) -> bool {
+    let is_due = pace.claim();
+    if !is_due {
         debug!(?notice, "suppressed a repeated warning");
-        return false;
     }
-    *last_warned_at = Some(Instant::now());
-    true
+    is_due
 }

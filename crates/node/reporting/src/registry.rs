@@ -40,6 +40,17 @@ impl Default for Registry {
     }
 }
 
+impl Registry {
+    /// Returns a report for each record that `is_listed` selects, given the current time.
+    fn rows(&self, mut is_listed: impl FnMut(&Record, Duration) -> bool) -> Vec<ActivityReport> {
+        let now = self.started_at.elapsed();
+        let reports = self.trackers.values().filter_map(|tracker| {
+            tracker.read(|record| is_listed(record, now).then(|| record.report(now)))
+        });
+        reports.collect()
+    }
+}
+
 impl Outcomes {
     /// Returns the tracker of an activity, and creates it if needed. This takes a lock, so callers
     /// should keep the tracker instead of asking again. If clients choose the activity's name, use
@@ -65,26 +76,7 @@ impl Outcomes {
     /// Returns a report for each activity that was attempted in the last minute or is still
     /// failing, as of the last call of [`Outcomes::sample`].
     pub fn activities(&self) -> Vec<ActivityReport> {
-        self.activities_with_at_most(usize::MAX)
-    }
-
-    /// Like [`Outcomes::activities`], but stops listing working routes after `working_routes_max`.
-    fn activities_with_at_most(&self, working_routes_max: usize) -> Vec<ActivityReport> {
-        let registry = self.registry();
-        let now = registry.started_at.elapsed();
-        let mut working_routes = 0;
-        let mut is_listed = |record: &Record| {
-            if record.is_working_route(now) {
-                working_routes += 1;
-                working_routes <= working_routes_max
-            } else {
-                record.is_in_use()
-            }
-        };
-        let reports = registry.trackers.values().filter_map(|tracker| {
-            tracker.read(|record| is_listed(record).then(|| record.report(now)))
-        });
-        reports.collect()
+        self.registry().rows(|record, _| record.is_in_use())
     }
 
     /// Samples the outcomes of each activity, and forgets those whose trackers were dropped.
@@ -98,19 +90,19 @@ impl Outcomes {
     }
 
     /// Builds this process's report. It covers the activities up to the last call of `sample`, and
-    /// the state of the load balancers.
+    /// the state of the load balancers. It lists at most `REPORT_ROUTES_MAX` working routes,
+    /// because more never fit into a message to the servers.
     pub fn report(&self, reporter: Reporter) -> Report {
-        self.report_of(reporter, self.activities())
-    }
-
-    /// Like [`Outcomes::report`], but lists at most `REPORT_ROUTES_MAX` working routes, because
-    /// more never fit into a message to the servers.
-    pub(crate) fn report_to_send(&self, reporter: Reporter) -> Report {
-        self.report_of(reporter, self.activities_with_at_most(REPORT_ROUTES_MAX))
-    }
-
-    fn report_of(&self, reporter: Reporter, mut activities: Vec<ActivityReport>) -> Report {
         let mut registry = self.registry();
+        let mut working_routes = 0;
+        let mut activities = registry.rows(|record, now| {
+            if record.is_working_route(now) {
+                working_routes += 1;
+                working_routes <= REPORT_ROUTES_MAX
+            } else {
+                record.is_in_use()
+            }
+        });
         registry.unresolved_names.track_and_filter(&mut activities);
         let balancers = registry.balancers.values().cloned().collect();
         Report::new(reporter, activities, balancers)
@@ -184,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_report_to_send_skips_only_routes_that_would_not_fit() {
+    async fn a_report_skips_only_routes_that_would_not_fit() {
         let outcomes = Outcomes::default();
         outcomes.set_balancer(BalancerState::default());
         let route = |number: usize| {
@@ -202,10 +194,10 @@ mod tests {
             tokio::time::advance(Duration::from_secs(1)).await;
         }
 
-        let report = outcomes.report_to_send(Reporter::default());
+        let report = outcomes.report(Reporter::default());
         assert_eq!(report.failing().count(), 1);
-        let whole = outcomes.report(Reporter::default());
-        assert_eq!(report.activities, whole.activities[..=REPORT_ROUTES_MAX]);
+        let first_routes = &outcomes.activities()[..REPORT_ROUTES_MAX];
+        assert_eq!(report.activities[1..], *first_routes);
         let received = Report::from_json(&report.into_json()).unwrap();
         assert!(received.activities.len() < REPORT_ROUTES_MAX);
     }

@@ -43,7 +43,7 @@ async fn keep_sending<'a>(
     loop {
         ticks.tick().await;
         let now = outcomes.now();
-        let report = outcomes.report_to_send(reporter.clone());
+        let report = outcomes.report(reporter.clone());
         if !schedule.is_due(now, &report) {
             continue;
         }

@@ -110,7 +110,9 @@ async fn keep_recording(
     let mut records = BTreeMap::<SocketAddr, BalancerRecord>::new();
     loop {
         let balancers = changes.borrow_and_update().clone();
-        let samples = take_samples(balancers.clone()).await;
+        let Some(samples) = take_samples(balancers.clone()).await else {
+            return;
+        };
         records.retain(|address, _| balancers.iter().any(|known| known.address == *address));
         for (balancer, sample) in balancers.iter().zip(samples) {
             let record = records
@@ -140,13 +142,13 @@ async fn keep_recording(
 }
 
 /// Samples each balancer. This visits all routes, so it runs on another thread, where it does not
-/// hold up the updates from the catalog.
-async fn take_samples(balancers: Arc<Vec<Monitored>>) -> Vec<Sample> {
+/// hold up the updates from the catalog. Returns `None` if the process is shutting down.
+async fn take_samples(balancers: Arc<Vec<Monitored>>) -> Option<Vec<Sample>> {
     if balancers.is_empty() {
-        return Vec::new();
+        return Some(Vec::new());
     }
     let sampling = spawn_blocking(move || balancers.iter().map(Monitored::sample).collect());
-    sampling.await.unwrap_or_default()
+    sampling.await.ok()
 }
 
 impl Monitored {

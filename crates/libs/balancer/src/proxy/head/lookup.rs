@@ -1,4 +1,4 @@
-//! Lookups of headers that avoid hashing a name in the usual case.
+//! Finds and removes headers by comparing their names, which usually avoids hashing a name.
 //!
 //! A lookup in a `HeaderMap` costs about as much as comparing the names of fifteen headers, which
 //! is more than most messages have.
