@@ -27,7 +27,7 @@ const BUCKETS_PER_DOUBLING: u64 = 8;
 #[derive(Debug, Default)]
 pub struct Latencies([OnceLock<Box<Band>>; BANDS]);
 
-/// A band has its buckets twice: for the even and for the odd minute.
+/// A band has two sets of buckets: for the even and for the odd minute.
 type Band = [Minute; 2];
 
 /// The samples of one minute in one band.

@@ -41,7 +41,7 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// Returns a report for each record that `is_listed` selects, given the current time.
+    /// Returns a report for each record that `is_listed` selects. It also gets the current time.
     fn rows(&self, mut is_listed: impl FnMut(&Record, Duration) -> bool) -> Vec<ActivityReport> {
         let now = self.started_at.elapsed();
         let reports = self.trackers.values().filter_map(|tracker| {
@@ -91,7 +91,7 @@ impl Outcomes {
 
     /// Builds this process's report. It covers the activities up to the last call of `sample`, and
     /// the state of the load balancers. It lists at most `REPORT_ROUTES_MAX` working routes,
-    /// because more never fit into a message to the servers.
+    /// because no more fit into a message to the servers.
     pub fn report(&self, reporter: Reporter) -> Report {
         let mut registry = self.registry();
         let mut working_routes = 0;

@@ -77,6 +77,7 @@ async fn from_servers(
 fn own_report(api: &Api) -> KnownReport {
     let outcomes = &api.monitoring.outcomes;
     let mut report = outcomes.report(own_reporter(api));
+    // A report leaves out most of the activities that work, but this list shows them all.
     report.activities = outcomes.activities();
     KnownReport {
         report: Arc::new(report),

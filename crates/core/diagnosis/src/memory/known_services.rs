@@ -15,7 +15,7 @@ const REMOVED_MS_MAX: u64 = 24 * 3_600_000;
 const REMOVED_SERVICES_MAX: usize = 2000;
 
 /// The services that are in the catalog, and those that were recently removed from it. All names
-/// are in lower case. Clones share the lists, because every run of the diagnosis makes a clone.
+/// are in lower case. Clones share their data, because every run of the diagnosis makes a clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownServices {
     /// The index of the catalog from which `current` was read.
@@ -82,12 +82,12 @@ impl KnownServices {
         let catalog = view.catalog();
         let mut current = Vec::with_capacity(self.current.len());
         let mut vanished = Vec::new();
-        let mut earlier = self.current.iter().peekable();
+        let mut remaining = self.current.iter().peekable();
         for (service, index) in catalog.service_indexes() {
-            while let Some(missing) = earlier.next_if(|known| known.service < *service) {
-                vanished.push(missing.clone());
+            while let Some(known) = remaining.next_if(|known| known.service < *service) {
+                vanished.push(known.clone());
             }
-            let node = match earlier.next_if(|known| known.service == *service) {
+            let node = match remaining.next_if(|known| known.service == *service) {
                 Some(known) if known.index == index => Some(&known.node),
                 _ => catalog.instances(service).next().map(|row| &row.node),
             };
@@ -99,7 +99,7 @@ impl KnownServices {
                 });
             }
         }
-        vanished.extend(earlier.cloned());
+        vanished.extend(remaining.cloned());
         Comparison { current, vanished }
     }
 
