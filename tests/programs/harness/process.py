@@ -83,14 +83,16 @@ class Process:
 
     def stop(self, signal_number: int = signal.SIGTERM) -> int:
         """Signals the process and its children, and returns its exit status."""
-        if not self.is_running():
-            return self._child.returncode
+        # Another thread may start the program again as soon as it has exited.
+        child = self._child
+        if child.poll() is not None:
+            return child.returncode
         with suppress(ProcessLookupError):
-            os.killpg(self.pid, signal_number)
-        status = self._child.wait(DEADLINE_SECONDS)
+            os.killpg(child.pid, signal_number)
+        status = child.wait(DEADLINE_SECONDS)
         if signal_number == signal.SIGKILL:
             # A killed child keeps its locks and ports until its last thread has ended.
-            eventually(lambda: not _has_threads(self.pid), f"the children of {self.name} to end")
+            eventually(lambda: not _has_threads(child.pid), f"the children of {self.name} to end")
         return status
 
     def kill(self) -> None:

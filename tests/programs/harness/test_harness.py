@@ -1,10 +1,12 @@
 """The parts of the harness that decide whether another test passes."""
 
+import os
+import signal
 from pathlib import Path
 
 import pytest
 
-from harness import Sandbox
+from harness import Sandbox, eventually
 from harness.upstream import check_results
 from manual import Page
 
@@ -46,3 +48,19 @@ def test_waiting_for_a_value_fails_when_the_process_exits(sandbox: Sandbox) -> N
     with pytest.raises(AssertionError, match="short has exited"):
         process.wait_for("2", lambda: process.last_value("value:"), "another value")
     assert process.last_value("value:") == "1"
+
+
+def test_stopping_does_not_wait_for_a_process_that_was_started_again(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    process = sandbox.start("supervised", "sleep", "600")
+
+    def signal_and_restart(group: int, signal_number: int) -> None:
+        os.kill(group, signal_number)
+        eventually(lambda: not process.is_running(), "the process to exit")
+        process.start()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "killpg", signal_and_restart)
+        assert process.stop(signal.SIGKILL) == -signal.SIGKILL
+    assert process.is_running()
