@@ -253,7 +253,7 @@ async fn a_call_into_the_mesh_has_the_configuration_and_the_name_for_its_service
         ))
     })));
     let rules = edge.rules(edge.table().settings().listeners.first().unwrap());
-    let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
+    let proxy = start_proxy(rules);
     let front = Front { edge, proxy };
     let _watches = front
         .answer_watches(&[sidecar.row("api", &[]), sidecar.row("bank", &[])])

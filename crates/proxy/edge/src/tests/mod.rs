@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_api::health::CheckServiceNode;
-use tribune_balancer::proxy::Proxy;
+use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_routes::settings::Settings;
 
@@ -45,11 +45,17 @@ struct Reply {
     body: String,
 }
 
+fn start_proxy(rules: Rules) -> Proxy {
+    // A shell on macOS allows only 256 open files, and the tests run side by side.
+    tribune_base::rlimit::raise();
+    Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap()
+}
+
 impl Front {
     fn start(block: Value) -> Front {
         let edge = Edge::new(load(block).unwrap());
         let rules = edge.rules(edge.table().settings().listeners.first().unwrap());
-        let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
+        let proxy = start_proxy(rules);
         Front { edge, proxy }
     }
 

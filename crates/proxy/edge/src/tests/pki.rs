@@ -141,6 +141,6 @@ impl Front {
         let rules = self
             .edge
             .rules(self.edge.table().settings().listener(name).unwrap());
-        Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap()
+        start_proxy(rules)
     }
 }
