@@ -55,15 +55,19 @@ pub fn run(options: &Options) -> Result<()> {
         Some(workspace::program_or(options.program.as_deref())?)
     };
     let jobs = suites.iter().map(Suite::jobs).collect::<Result<Vec<_>>>()?;
-    let jobs: Vec<Job> = jobs.into_iter().flatten().collect();
-    let results = parallel::map(&jobs, JOBS, |job| {
+    let (alone, together): (Vec<Job>, Vec<Job>) =
+        jobs.into_iter().flatten().partition(Job::runs_alone);
+    let run_job = |job: &Job| {
         let result = prepare_and_test(job, tribune.as_deref());
         match &result {
             Ok(summary) => println!("{}: {summary}", job.name()),
             Err(error) => println!("{}: FAILED: {error:#}", job.name()),
         }
         result
-    });
+    };
+    let mut results = parallel::map(&together, JOBS, run_job);
+    results.extend(alone.iter().map(run_job));
+    let jobs: Vec<&Job> = together.iter().chain(&alone).collect();
     let failed = jobs
         .iter()
         .zip(results)
@@ -166,6 +170,19 @@ mod tests {
         assert_eq!(names(&whole), ["vault"]);
         assert_eq!(names(&split).len(), split.summaries().unwrap().len());
         assert!(names(&split).contains(&"migration/test_move.py".to_owned()));
+    }
+
+    #[test]
+    fn only_the_listed_modules_run_alone() {
+        let suites = Suite::all().unwrap();
+        let jobs = suites.iter().flat_map(|suite| suite.jobs().unwrap());
+        let alone: Vec<String> = jobs.filter(Job::runs_alone).map(|job| job.name()).collect();
+        let expected = [
+            "migration/test_in_place.py",
+            "migration/test_move.py",
+            "migration/test_old_servers.py",
+        ];
+        assert_eq!(alone, expected);
     }
 
     #[test]

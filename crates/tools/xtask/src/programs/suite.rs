@@ -8,6 +8,7 @@
 //! - `pom.xml`: libraries for the `.java` files next to it
 //! - `prepare.sh`: anything else; it runs in an empty directory
 //! - `split.txt`: its test modules are slow, so each runs as a job of its own
+//! - `alone.txt`: those of its modules that run while no other job does
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -36,6 +37,13 @@ impl Job {
             Some(module) => format!("{}/{module}", self.suite.name),
             None => self.suite.name.clone(),
         }
+    }
+
+    /// True if the tests depend on time limits, which the load of other jobs would break.
+    pub fn runs_alone(&self) -> bool {
+        let listed = fs::read_to_string(self.suite.source().join("alone.txt")).unwrap_or_default();
+        let mut modules = listed.lines();
+        modules.any(|module| Some(module) == self.module.as_deref())
     }
 
     /// Runs pytest in new namespaces, with the directories from `prepare` at the start of `PATH`.
