@@ -2,8 +2,7 @@
 //!
 //! - `requirements.txt`: Python packages, in addition to the common ones
 //! - `wheels.txt`: programs from PyPI, pinned by their hashes
-//! - `conda.txt`: programs from conda-forge
-//! - `debian.txt`: programs from Debian, each as `PACKAGE/RELEASE`
+//! - `conda.txt`, `debian.txt`: programs from conda-forge, and from Debian as `PACKAGE/RELEASE`
 //! - `go/`: a Go module, which becomes the program `go-client`
 //! - `pom.xml`: libraries for the `.java` files next to it
 //! - `prepare.sh`: anything else; it runs in an empty directory
