@@ -41,7 +41,8 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// Returns a report for each record that `is_listed` selects. It also gets the current time.
+    /// Returns a report for each record that `is_listed` selects. The second argument of
+    /// `is_listed` is the current time.
     fn rows(&self, mut is_listed: impl FnMut(&Record, Duration) -> bool) -> Vec<ActivityReport> {
         let now = self.started_at.elapsed();
         let reports = self.trackers.values().filter_map(|tracker| {

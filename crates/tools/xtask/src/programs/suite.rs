@@ -7,7 +7,7 @@
 //! - `pom.xml`: libraries for the `.java` files next to it
 //! - `prepare.sh`: anything else; it runs in an empty directory
 //! - `split.txt`: its test modules are slow, so each runs as a job of its own
-//! - `alone.txt`: those of its modules that run while no other job does
+//! - `alone.txt`: the test modules that must not run at the same time as any other job
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

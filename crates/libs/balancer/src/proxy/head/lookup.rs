@@ -1,4 +1,4 @@
-//! Finds and removes headers. In the usual case, these functions compare names and hash none.
+//! Finds and removes headers. Where possible, it compares names instead of hashing them.
 //!
 //! A lookup in a `HeaderMap` costs about as much as comparing the names of fifteen headers, which
 //! is more than most messages have.
