@@ -12,6 +12,7 @@ import { startSite } from './site/troubled-site.js';
 
 const APPEARANCE_MS_MAX = 10_000;
 const POLL_PAUSE_MS = 300;
+const PROBLEMS_URL = /status\/problems/;
 const EXIT_CODES = { well: 0, warning: 1, critical: 2, unknown: 3 };
 
 const [browser, site] = await Promise.all([launch(), startSite()]);
@@ -20,7 +21,21 @@ const page = await open(browser, home, '', { token: ROOT_TOKEN });
 const chinesePage = await open(browser, home, '', { token: ROOT_TOKEN, locale: 'zh-CN' });
 after(() => Promise.all([browser.close(), site.stop()]));
 
-let isRepaired = true;
+let hasFailed = false;
+
+/** Declares a test. One that fails leaves its trouble in the cluster, so the later ones are skipped.
+ * Their failures would push the real one out of the log. */
+function step(name, body) {
+  test(name, async (t) => {
+    if (hasFailed) return t.skip('an earlier test has left its trouble behind');
+    try {
+      await body(t);
+    } catch (error) {
+      hasFailed = true;
+      throw error;
+    }
+  });
+}
 
 /** What `tribune status` says. Its exit code must agree. */
 async function status(...flags) {
@@ -68,13 +83,31 @@ const textsWithoutRawErrors = (lines) =>
     return copy.textContent;
   });
 
+/** Returns a function that lists the outputs of checks that a tab has received, the longest first. */
+function watchOutputs(tab) {
+  const diagnoses = [];
+  tab.on('response', (response) => {
+    // An error has no JSON, and the page shows no output from it.
+    if (PROBLEMS_URL.test(response.url())) diagnoses.push(response.json().catch(() => ({})));
+  });
+  return async () => {
+    const problems = (await Promise.all(diagnoses)).flatMap(({ Problems }) => Problems ?? []);
+    const outputs = new Set(problems.map(({ Output = '' }) => Output));
+    return [...outputs].sort((one, other) => other.length - one.length);
+  };
+}
+
+// A check's output may change at any time, so the page may show another one than the command.
+const outputsOnChinesePage = watchOutputs(chinesePage);
+
 /** On the Chinese page, only names, commands, outputs and raw errors are in English. */
 async function assertTranslated(diagnosis) {
-  for (const { ID, Output = '' } of diagnosis.Problems) {
+  for (const { ID } of diagnosis.Problems) {
     const lines = chinesePage.locator(`[data-id="${ID}"] p.quiet`);
     await lines.first().waitFor();
     for (const line of await lines.evaluateAll(textsWithoutRawErrors)) {
-      const own = line.replace(Output, '');
+      const outputs = await outputsOnChinesePage();
+      const own = outputs.reduce((rest, output) => rest.replace(output, ''), line);
       assert.doesNotMatch(own.replace(/`.*?`/g, ''), /([a-z]+ ){3}/, ID);
     }
   }
@@ -82,8 +115,6 @@ async function assertTranslated(diagnosis) {
 
 /** Causes the troubles together, and fixes them. `hasEffects` waits for what must be folded. */
 async function play(t, troubles) {
-  assert(isRepaired, 'an earlier test has left its trouble behind');
-  isRepaired = false;
   await awaitAllWell();
   await Promise.all(
     troubles.map((trouble) => {
@@ -111,8 +142,8 @@ async function play(t, troubles) {
   });
   if (troubles.some(({ hasEffects }) => hasEffects)) {
     // The page's data may be older than the last effect. It asks again only after a response.
-    await page.waitForRequest(/status\/problems/);
-    await page.waitForRequest(/status\/problems/);
+    await page.waitForRequest(PROBLEMS_URL);
+    await page.waitForRequest(PROBLEMS_URL);
   }
   const expected = troubles.map(({ id }) => id).sort();
   assert.deepEqual(idsOf(diagnosis).sort(), expected);
@@ -127,7 +158,6 @@ async function play(t, troubles) {
   const fixedAt = Date.now();
   await Promise.all(troubles.map((trouble) => trouble.fix()));
   await awaitAllWell();
-  isRepaired = true;
   t.diagnostic(`all is well after ${Date.now() - fixedAt} ms`);
 }
 
@@ -153,7 +183,7 @@ function ignorePlans(id) {
   };
 }
 
-test('calls, proxies, configuration, copies, backups and certificates', (t) =>
+step('calls, proxies, configuration, copies, backups and certificates', (t) =>
   play(t, [
     {
       id: 'calls-failing/api',
@@ -200,7 +230,8 @@ test('calls, proxies, configuration, copies, backups and certificates', (t) =>
       says: /A certificate of c2 is valid until/,
       fix: () => site.useCertificate('long'),
     },
-  ]));
+  ]),
+);
 
 const intend = (intention) =>
   home.put('config', {
@@ -209,7 +240,7 @@ const intend = (intention) =>
     Sources: [{ Name: 'web', ...intention }],
   });
 
-test('calls that an intention denies', (t) =>
+step('calls that an intention denies', (t) =>
   play(t, [
     {
       id: 'calls-denied/api',
@@ -222,9 +253,10 @@ test('calls that an intention denies', (t) =>
       },
       fix: () => intend({ Action: 'allow' }),
     },
-  ]));
+  ]),
+);
 
-test('checks of services, sidecars and nodes, and planned work', (t) =>
+step('checks of services, sidecars and nodes, and planned work', (t) =>
   play(t, [
     {
       id: 'service-failing/api',
@@ -270,7 +302,8 @@ test('checks of services, sidecars and nodes, and planned work', (t) =>
       says: /pay has a drained instance/,
       ...toggle(home, 'node/drain/c1?service-id=pay&'),
     },
-  ]));
+  ]),
+);
 
 /** The text, the gauge, another datacenter and a limited token show the same problems. */
 async function assertAllViewsAgree(diagnosis) {
@@ -308,7 +341,7 @@ const crash = (...agents) => ({
   fix: () => Promise.all(agents.map((agent) => agent.restart())),
 });
 
-test('a node, a server and a datacenter that are dead', async (t) => {
+step('a node, a server and a datacenter that are dead', async (t) => {
   // A crash loses the last second's results. This check's warning could return, and make it flap.
   await other.put('agent/check/deregister/load');
   const leader = await home.get('status/leader');
@@ -334,7 +367,7 @@ test('a node, a server and a datacenter that are dead', async (t) => {
   ]);
 });
 
-test('a disk that is gone, another release, and deleted tokens', async (t) => {
+step('a disk that is gone, another release, and deleted tokens', async (t) => {
   const leader = await home.get('status/leader');
   const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
   const dataDir = join(folder, follower.address);
@@ -392,7 +425,7 @@ test('a disk that is gone, another release, and deleted tokens', async (t) => {
   ]);
 });
 
-test('a change of the leader is no problem', async () => {
+step('a change of the leader is no problem', async () => {
   for (let round = 0; round < 3; round++) {
     await awaitAllWell();
     await home.call('POST', 'operator/raft/transfer-leader');
@@ -401,7 +434,7 @@ test('a change of the leader is no problem', async () => {
   }
 });
 
-test('problems outlast a change of the leader', (t) =>
+step('problems outlast a change of the leader', (t) =>
   play(t, [
     {
       id: 'calls-failing/api',
@@ -416,7 +449,8 @@ test('problems outlast a change of the leader', (t) =>
       says: /cannot apply/,
       fix: () => home.put('kv/app/setting', 'good'),
     },
-  ]));
+  ]),
+);
 
 async function assertNewLeaderChangesNothing() {
   const listOf = async (server) =>
@@ -431,7 +465,7 @@ async function assertNewLeaderChangesNothing() {
   }
 }
 
-test('a client agent that is cut off, and a server that has left', async (t) => {
+step('a client agent that is cut off, and a server that has left', async (t) => {
   const leader = await home.get('status/leader');
   const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
   let repair;
@@ -454,7 +488,7 @@ test('a client agent that is cut off, and a server that has left', async (t) => 
   ]);
 });
 
-test('servers without a leader', (t) =>
+step('servers without a leader', (t) =>
   play(t, [
     {
       id: 'no-leader',
@@ -462,9 +496,10 @@ test('servers without a leader', (t) =>
       whileListed: ({ Unchecked }) => assert.equal(Unchecked[0].Reason, 'no-leader'),
       ...crash(servers[0], servers[1]),
     },
-  ]));
+  ]),
+);
 
-test('an agent without servers', (t) =>
+step('an agent without servers', (t) =>
   play(t, [
     {
       id: 'no-servers',
@@ -475,9 +510,10 @@ test('an agent without servers', (t) =>
       },
       ...crash(...servers),
     },
-  ]));
+  ]),
+);
 
-test('what was not checked is not well', async () => {
+step('what was not checked is not well', async () => {
   assert.equal((await status('-token=anonymous')).Status, 'unknown');
   for (const flag of ['-bogus', '-allow-unchecked=bogus'])
     assert.equal((await site.run('status', flag)).code, EXIT_CODES.unknown);
