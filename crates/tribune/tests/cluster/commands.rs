@@ -139,16 +139,23 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
             .unwrap()
             .contains("keys < tables")
     );
-    std::thread::scope(|scope| {
-        let debug = scope.spawn(|| output(&agent, &format!("debug -duration=10s -output={name}")));
+    let mut command = program(&["debug", "-duration=10s", "-output", &name]);
+    command
+        .env("CONSUL_HTTP_ADDR", agent.http.to_string())
+        .stderr(Stdio::piped());
+    let done = std::thread::scope(|scope| {
+        let debug = scope.spawn(|| command.output());
         // The log in the archive needs requests, but not as many as the agent can serve.
         let has_ended = || {
             write_secret();
             Ok(debug.is_finished())
         };
         wait_until_equal("the end of the capture", &true, has_ended).expect("in time");
-        debug.join().unwrap().expect("an archive");
+        debug.join().unwrap().expect("it runs")
     });
+    // The command succeeds with an incomplete archive too, and then says what is missing.
+    let complaints = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "{complaints}");
     let mut unpack = Command::new("gzip");
     let content = unpack
         .args(["-dc", &format!("{name}.tar.gz")])
@@ -164,7 +171,7 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
         "output=hidden",
         "profile.prof",
     ] {
-        assert!(content.contains(part), "{part}");
+        assert!(content.contains(part), "{part} is missing: {complaints}");
     }
     assert!(!content.contains(KEY));
 }

@@ -71,6 +71,8 @@ mod tests {
 
     #[inline(never)]
     fn nested(depth: usize) -> Stack {
+        // The test counts the frame of `current`, so the compiler must not inline it.
+        let current: fn() -> Stack = std::hint::black_box(current);
         std::hint::black_box(if depth == 0 {
             current()
         } else {
