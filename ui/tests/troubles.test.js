@@ -23,8 +23,8 @@ after(() => Promise.all([browser.close(), site.stop()]));
 
 let hasFailed = false;
 
-/** Declares a test. One that fails leaves its trouble in the cluster, so the later ones are skipped.
- * Their failures would push the real one out of the log. */
+/** Declares a test that is skipped if an earlier one has failed. A failed test leaves its trouble in
+ * the cluster, so all later tests would fail too, and would push the first error out of the log. */
 function step(name, body) {
   test(name, async (t) => {
     if (hasFailed) return t.skip('an earlier test has left its trouble behind');
@@ -83,7 +83,8 @@ const textsWithoutRawErrors = (lines) =>
     return copy.textContent;
   });
 
-/** Returns a function that lists the outputs of checks that a tab has received, the longest first. */
+/** Returns a function that lists the outputs of checks that a tab has received. The longest comes
+ * first, because it may contain a shorter one. */
 function watchOutputs(tab) {
   const diagnoses = [];
   tab.on('response', (response) => {
@@ -97,7 +98,7 @@ function watchOutputs(tab) {
   };
 }
 
-// A check's output may change at any time, so the page may show another one than the command.
+// A check's output may change at any time, so the page's may differ from that in `tribune status`.
 const outputsOnChinesePage = watchOutputs(chinesePage);
 
 /** On the Chinese page, only names, commands, outputs and raw errors are in English. */
