@@ -24,7 +24,9 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
-const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// A server leaves its legacy mode when gossip tells it that the leader has. If that message is
+/// lost, the server takes about a minute to catch up.
+const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(120);
 const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
@@ -200,7 +202,7 @@ async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
 }
 
 /// Repeats a request while Consul 1.8 refuses it because its access control is in "legacy mode", as
-/// it is for a moment after a start or an election.
+/// it is for a while after a start or an election.
 pub(crate) async fn despite_legacy_mode<T, R>(request: impl Fn() -> R) -> Result<T, Error>
 where
     R: IntoFuture<Output = Result<T, Error>>,
@@ -436,6 +438,26 @@ mod tests {
             }
         });
         assert!(get::<bool>(&consul, "/v1/acl/token/self").await.unwrap());
+    }
+
+    /// Sends a request to a server that leaves its legacy mode after this many seconds.
+    async fn request_with_legacy_mode_for(seconds: u64) -> Result<(), Error> {
+        let end = Instant::now() + Duration::from_secs(seconds);
+        let refusal = Error::refusal(500, b"The ACL system is currently in legacy mode.");
+        let request = || async {
+            if Instant::now() < end {
+                return Err(refusal.clone());
+            }
+            Ok(())
+        };
+        despite_legacy_mode(request).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_outlasts_a_lost_gossip_message_but_has_an_end() {
+        request_with_legacy_mode_for(90).await.unwrap();
+        let error = request_with_legacy_mode_for(3600).await.unwrap_err();
+        assert!(is_legacy_mode(&error), "{error}");
     }
 
     #[tokio::test]
