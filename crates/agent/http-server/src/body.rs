@@ -54,7 +54,10 @@ pub const BODY_BYTES_FREE: usize = 16 << 10;
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.
-pub const BODY_ROOM_TIME_MAX: Duration = Duration::from_secs(2);
+///
+/// Stalled uploads may be waiting too. Those of one address get room 32 at a time, and hold it for
+/// about a second. This time outlasts the 200 that one address can open by default.
+pub const BODY_ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A body that may not have arrived yet.
 #[derive(Debug)]

@@ -411,29 +411,45 @@ async fn bodies_arrive_unchanged_in_any_two_parts() {
     }
 }
 
+/// Announces a body of `BODY_BYTES_MAX` on a new connection, and sends `sent` bytes of it.
+async fn upload(echo: &Arc<Echo>, sent: usize) -> DuplexStream {
+    let head = format!("PUT /body HTTP/1.1\r\nContent-Length: {BODY_BYTES_MAX}\r\n\r\n");
+    let (mut stream, _) = piped_to(echo.clone(), 1 << 20);
+    stream.write_all(head.as_bytes()).await.unwrap();
+    stream.write_all(&vec![b'x'; sent]).await.unwrap();
+    stream
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_outlasts_the_stalled_ones_that_wait_for_memory_before_it() {
+    // By default, one address may open 200 connections.
+    for stalled_count in [64, 199] {
+        let echo = Arc::new(Echo::default());
+        let mut stalled = Vec::new();
+        for _ in 0..stalled_count {
+            stalled.push(upload(&echo, BODY_BYTES_MAX - 1).await);
+        }
+        let mut stream = upload(&echo, BODY_BYTES_MAX).await;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        let status = String::from_utf8_lossy(&status);
+        assert_eq!(status, "HTTP/1.1 200", "behind {stalled_count} uploads");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn stalled_uploads_lose_their_memory_to_others_of_the_same_address() {
     let echo = Arc::new(Echo::default());
-    let upload = |sent: usize| {
-        let head = format!("PUT /body HTTP/1.1\r\nContent-Length: {BODY_BYTES_MAX}\r\n\r\n");
-        let echo = echo.clone();
-        async move {
-            let (mut stream, _) = piped_to(echo, 1 << 20);
-            stream.write_all(head.as_bytes()).await.unwrap();
-            stream.write_all(&vec![b'x'; sent]).await.unwrap();
-            stream
-        }
-    };
     let mut stalled = Vec::new();
     for _ in 0..BODIES_BYTES_MAX / BODY_BYTES_MAX {
-        stalled.push(upload(BODY_BYTES_MAX - 1).await);
+        stalled.push(upload(&echo, BODY_BYTES_MAX - 1).await);
     }
     for _ in 0..10 {
         tokio::time::advance(SPEED_TIME_MIN).await;
     }
     let start = Instant::now();
     for _ in 0..3 {
-        let mut stream = upload(BODY_BYTES_MAX).await;
+        let mut stream = upload(&echo, BODY_BYTES_MAX).await;
         let mut answer = vec![0; BODY_BYTES_MAX];
         stream.read_exact(&mut answer).await.unwrap();
         assert!(answer.starts_with(b"HTTP/1.1 200"));
