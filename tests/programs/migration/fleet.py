@@ -10,7 +10,7 @@ from typing import Any
 
 from node import Node, Program
 
-from harness import Sandbox, eventually
+from harness import DEADLINE_SECONDS, Sandbox, eventually
 from harness.agent import MANAGEMENT_TOKEN
 
 Settings = Mapping[str, Any]
@@ -111,7 +111,7 @@ class Fleet:
 
     def _create_first_tokens(self) -> None:
         api = leader(self.servers).api
-        # Consul starts in its legacy ACL mode, and leaves it a moment after the election.
+        wait_for_end_of_legacy_mode(self.servers)
         policy = {"Name": "dns", "Rules": DNS_RULES}
         eventually(lambda: api.put("/v1/acl/policy", policy), "access control to start")
         api.put("/v1/acl/token", {"SecretID": self.dns_token, "Policies": [{"Name": "dns"}]})
@@ -199,6 +199,19 @@ def leader(servers: Sequence[Node]) -> Node:
         ]
 
     return eventually(find, f"a leader among {servers}")[0]
+
+
+def wait_for_end_of_legacy_mode(servers: Sequence[Node]) -> None:
+    """Waits until these servers answer requests about tokens.
+
+    Consul 1.8 starts in its legacy ACL mode, in which such requests get 500. A server learns by
+    gossip that it can leave the mode, and takes 50 to 80 s if that message is lost.
+    """
+    eventually(
+        lambda: all(server.api.status("/v1/acl/token/self") != 500 for server in servers),
+        f"{servers} to leave the legacy ACL mode",
+        timeout=2 * DEADLINE_SECONDS,
+    )
 
 
 def wait_until_registered(node: Node) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from fleet import Fleet, leader
+from fleet import Fleet, leader, wait_for_end_of_legacy_mode
 from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Process, eventually, free_port, tribune_binary
@@ -99,6 +99,7 @@ class InPlace:
             return all(server["LastIndex"] >= index for server in health["Servers"])
 
         eventually(is_healthy, "the servers to be healthy")
+        wait_for_end_of_legacy_mode(self.fleet.servers)
 
     def finish(self, script: str, expected_status: int = 0) -> str:
         """Runs commands of the guide, and returns their output."""

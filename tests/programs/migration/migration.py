@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from fleet import Fleet, leader
+from fleet import Fleet, leader, wait_for_end_of_legacy_mode
 from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Process, eventually, free_port, tribune_binary
@@ -94,6 +94,7 @@ class Migration:
         api = leader(self.consul_servers).api
         eventually(lambda: api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
         _wait_until_healthy(self.consul_servers, api.get("/v1/kv/healthy")[0]["ModifyIndex"])
+        wait_for_end_of_legacy_mode(self.consul_servers)
 
     def finish(self, script: str) -> str:
         """Runs commands of the guide, which must succeed, and returns their output."""

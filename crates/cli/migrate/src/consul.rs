@@ -24,10 +24,10 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
-/// A server leaves its legacy mode when gossip tells it that the leader has. If that message is
-/// lost, the server takes about a minute to catch up.
-const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(120);
+const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(30);
 const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
+const LEGACY_MODE_ADVICE: &str = "Consul's access control is still in legacy mode there. Try again \
+                                  in a minute, and restart that agent if the mode stays";
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
 const ALIVE: i64 = 1;
@@ -202,7 +202,8 @@ async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
 }
 
 /// Repeats a request while Consul 1.8 refuses it because its access control is in "legacy mode", as
-/// it is for a while after a start or an election.
+/// it is after a start or an election. That usually lasts a moment, but much longer on a server
+/// that has missed a gossip message.
 pub(crate) async fn despite_legacy_mode<T, R>(request: impl Fn() -> R) -> Result<T, Error>
 where
     R: IntoFuture<Output = Result<T, Error>>,
@@ -210,8 +211,11 @@ where
     let began = Instant::now();
     loop {
         match request().await {
-            Err(error) if is_legacy_mode(&error) && began.elapsed() < LEGACY_MODE_WAIT_MAX => {}
+            Err(error) if is_legacy_mode(&error) => {}
             result => return result,
+        }
+        if began.elapsed() >= LEGACY_MODE_WAIT_MAX {
+            return Err(Error::Invalid(LEGACY_MODE_ADVICE.to_owned()));
         }
         sleep(LEGACY_MODE_PAUSE).await;
     }
@@ -454,10 +458,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_outlasts_a_lost_gossip_message_but_has_an_end() {
-        request_with_legacy_mode_for(90).await.unwrap();
-        let error = request_with_legacy_mode_for(3600).await.unwrap_err();
-        assert!(is_legacy_mode(&error), "{error}");
+    async fn a_long_legacy_mode_is_reported_with_advice() {
+        request_with_legacy_mode_for(25).await.unwrap();
+        let error = request_with_legacy_mode_for(50).await.unwrap_err();
+        assert!(error.to_string().contains("restart that agent"), "{error}");
     }
 
     #[tokio::test]
