@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::timeout;
-use tribune_http_server::body::{BODY_BYTES_FREE, BODY_ROOM_TIME_MAX};
+use tribune_http_server::body::BODY_BYTES_FREE;
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer, held};
 
 use crate::RpcError;
@@ -29,6 +29,9 @@ use crate::msgpack::scan::Scanner;
 /// The longest pause that is allowed in the middle of a call's data. It is generous because other
 /// streams of the connection may be sending first.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a call waits for more room in the memory budget. It is short because the call keeps
+/// the memory that it already has while it waits.
+const ROOM_TIME_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of bytes that one read from the stream returns.
 const CHUNK_BYTES: usize = 8 << 10;
 /// The size of the first read of a call, which is enough for most calls. It is small because the
@@ -130,7 +133,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         });
         memory
             .reservation
-            .grow_to_within(self.buffer.capacity(), BODY_ROOM_TIME_MAX)
+            .grow_to_within(self.buffer.capacity(), ROOM_TIME_MAX)
             .await
     }
 

@@ -55,8 +55,9 @@ pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.
 ///
-/// Stalled uploads may be waiting too. Those of one address get room 32 at a time, and hold it for
-/// about a second. This time outlasts the 200 that one address can open by default.
+/// Stalled uploads may get the room first, and it takes about a second to notice that they stall.
+/// With uploads of 512 KiB, this time is enough even if they fill all 200 connections that one
+/// address may open by default.
 pub const BODY_ROOM_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A body that may not have arrived yet.

@@ -274,7 +274,7 @@ impl Reservation {
     }
 
     /// Grows the reservation like [`Reservation::grow_to`], but waits up to `time_max` for other
-    /// reservations to free their memory.
+    /// reservations to free their memory. The wait ends early if this reservation is revoked.
     #[must_use]
     pub async fn grow_to_within(&mut self, bytes: usize, time_max: Duration) -> bool {
         // The wait is boxed, because it is rare and would enlarge the future of every request.
@@ -292,7 +292,7 @@ impl Reservation {
                 return true;
             }
             let now = Instant::now();
-            if now >= deadline {
+            if now >= deadline || self.transfer.is_revoked.load(Ordering::Acquire) {
                 return false;
             }
             // Retry after a while even if no memory is freed. By then, another client may have been

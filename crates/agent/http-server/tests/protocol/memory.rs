@@ -148,6 +148,23 @@ async fn waiting_for_memory_has_a_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_stops_waiting_when_it_loses_the_memory_that_it_had() {
+    let budget = MemoryBudget::new(10);
+    let kept = reserved(&budget, &transfer(1), 5);
+    kept.client_is_done();
+    let mut growing = reserved(&budget, &transfer(2), 5);
+    let start = Instant::now();
+    let revoke = async {
+        tokio::time::advance(SPEED_TIME_MIN).await;
+        reserved(&budget, &transfer(3), 5)
+    };
+    let waits = growing.grow_to_within(6, Duration::from_secs(10));
+    let (has_room, _newcomer) = tokio::join!(waits, revoke);
+    assert!(!has_room);
+    assert!(start.elapsed() <= 2 * SPEED_TIME_MIN);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiting_client_gets_the_memory_of_one_that_stalls_later() {
     let budget = MemoryBudget::new(10);
     let _stalled = reserved(&budget, &transfer(1), 10);
