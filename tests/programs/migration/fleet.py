@@ -110,8 +110,8 @@ class Fleet:
         eventually(lambda: all(node.api.get(path) for node in self.servers), "the token to spread")
 
     def _create_first_tokens(self) -> None:
-        api = leader(self.servers).api
         wait_for_end_of_legacy_mode(self.servers)
+        api = leader(self.servers).api
         policy = {"Name": "dns", "Rules": DNS_RULES}
         eventually(lambda: api.put("/v1/acl/policy", policy), "access control to start")
         api.put("/v1/acl/token", {"SecretID": self.dns_token, "Policies": [{"Name": "dns"}]})

@@ -26,8 +26,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(30);
 const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
-const LEGACY_MODE_ADVICE: &str = "Consul's access control is still in legacy mode there. Try again \
-                                  in a minute, and restart that agent if the mode stays";
+const LEGACY_MODE_REFUSAL: &str = "currently in legacy mode";
+const LEGACY_MODE_ADVICE: &str = "Try again in a minute. If that does not help, restart each \
+                                  server that `consul members -detailed` shows with acls=2.";
 
 // The values of a member's `Status` in the response of `/v1/agent/members`.
 const ALIVE: i64 = 1;
@@ -210,19 +211,16 @@ where
 {
     let began = Instant::now();
     loop {
-        match request().await {
-            Err(error) if is_legacy_mode(&error) => {}
+        let refusal = match request().await {
+            Err(Error::Status { status: 500, body }) if body.contains(LEGACY_MODE_REFUSAL) => body,
             result => return result,
-        }
+        };
         if began.elapsed() >= LEGACY_MODE_WAIT_MAX {
-            return Err(Error::Invalid(LEGACY_MODE_ADVICE.to_owned()));
+            let body = format!("{refusal} {LEGACY_MODE_ADVICE}");
+            return Err(Error::Status { status: 500, body });
         }
         sleep(LEGACY_MODE_PAUSE).await;
     }
-}
-
-fn is_legacy_mode(error: &Error) -> bool {
-    error.status() == Some(500) && error.to_string().contains("currently in legacy mode")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
@@ -461,7 +459,10 @@ mod tests {
     async fn a_long_legacy_mode_is_reported_with_advice() {
         request_with_legacy_mode_for(25).await.unwrap();
         let error = request_with_legacy_mode_for(50).await.unwrap_err();
-        assert!(error.to_string().contains("restart that agent"), "{error}");
+        assert!(
+            error.to_string().contains("legacy mode. Try again"),
+            "{error}"
+        );
     }
 
     #[tokio::test]

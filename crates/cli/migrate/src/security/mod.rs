@@ -66,15 +66,22 @@ async fn read_one(
 /// request without a token uses the default token, so `/v1/acl/token/self` reveals it.
 async fn default_token(anonymous: &Client) -> DefaultToken {
     let read_own_token = || anonymous.acl().own_token().timeout(consul::ANSWER_TIME_MAX);
-    if let Ok(token) = consul::despite_legacy_mode(read_own_token).await {
-        return match token.secret_id.expose() {
+    match consul::despite_legacy_mode(read_own_token).await {
+        Ok(token) => match token.secret_id.expose() {
             "anonymous" => DefaultToken::None,
             secret => DefaultToken::Known(Token::new(secret)),
-        };
+        },
+        Err(error) if matches!(error.status(), Some(400..500)) => {
+            refused_default_token(anonymous).await
+        }
+        // A timeout or an error of the server says nothing about the token.
+        Err(_) => DefaultToken::Unknown,
     }
-    // The request for `/v1/acl/token/self` may have failed because the server's default token does
-    // not exist in the cluster. To find out, make a read that every existing token is allowed to
-    // make. A 403 then means that the token does not exist.
+}
+
+/// Finds out whether `/v1/acl/token/self` was refused because the server's default token does not
+/// exist in the cluster. Every existing token may make this read, so a 403 means that it does not.
+async fn refused_default_token(anonymous: &Client) -> DefaultToken {
     match anonymous
         .get("/v1/catalog/node/-?stale")
         .timeout(consul::ANSWER_TIME_MAX)

@@ -228,6 +228,13 @@ async fn a_token_that_the_cluster_does_not_know_differs_from_none() {
     assert!(matches!(token_if(json!(500)).await, DefaultToken::Unknown));
 }
 
+#[tokio::test]
+async fn a_server_that_fails_to_show_its_default_token_may_have_one() {
+    let answers = json!({ "/v1/acl/token/self": 500, "/v1/catalog/node/-": {} });
+    let token = default_token(&client(agent(answers))).await;
+    assert!(matches!(token, DefaultToken::Unknown));
+}
+
 #[test]
 fn a_setting_that_a_version_should_show_but_does_not_is_named() {
     let mut shown = shown_by_consul(&json!({}));
