@@ -422,7 +422,7 @@ async fn upload(echo: &Arc<Echo>, sent: usize) -> DuplexStream {
 
 #[tokio::test(start_paused = true)]
 async fn an_upload_outlasts_the_stalled_ones_that_wait_for_memory_before_it() {
-    // By default, one address may open 200 connections.
+    // With the good upload, 199 stalled ones fill the 200 connections that an address may open.
     for stalled_count in [64, 199] {
         let echo = Arc::new(Echo::default());
         let mut stalled = Vec::new();

@@ -80,7 +80,8 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
 }
 
 /// Finds out whether `/v1/acl/token/self` was refused because the server's default token does not
-/// exist in the cluster. Every existing token may make this read, so a 403 means that it does not.
+/// exist in the cluster. It makes a read that every existing token may make, so a 403 means that
+/// the token does not exist.
 async fn refused_default_token(anonymous: &Client) -> DefaultToken {
     match anonymous
         .get("/v1/catalog/node/-?stale")
