@@ -56,7 +56,7 @@ pub fn run(options: &Options) -> Result<()> {
     };
     let jobs = suites.iter().map(Suite::jobs).collect::<Result<Vec<_>>>()?;
     let (alone, together): (Vec<Job>, Vec<Job>) =
-        jobs.into_iter().flatten().partition(Job::runs_alone);
+        jobs.into_iter().flatten().partition(|job| job.runs_alone);
     let run_job = |job: &Job| {
         let result = prepare_and_test(job, tribune.as_deref());
         match &result {
@@ -176,13 +176,14 @@ mod tests {
     fn only_the_listed_modules_run_alone() {
         let suites = Suite::all().unwrap();
         let jobs = suites.iter().flat_map(|suite| suite.jobs().unwrap());
-        let alone: Vec<String> = jobs.filter(Job::runs_alone).map(|job| job.name()).collect();
+        let alone = jobs.filter(|job| job.runs_alone);
+        let names: Vec<String> = alone.map(|job| job.name()).collect();
         let expected = [
             "migration/test_in_place.py",
             "migration/test_move.py",
             "migration/test_old_servers.py",
         ];
-        assert_eq!(alone, expected);
+        assert_eq!(names, expected);
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct Job {
     pub suite: Suite,
     /// None for all test modules.
     module: Option<String>,
+    /// True if the tests depend on time limits, which the load of other jobs would break.
+    pub runs_alone: bool,
 }
 
 impl Job {
@@ -36,13 +38,6 @@ impl Job {
             Some(module) => format!("{}/{module}", self.suite.name),
             None => self.suite.name.clone(),
         }
-    }
-
-    /// True if the tests depend on time limits, which the load of other jobs would break.
-    pub fn runs_alone(&self) -> bool {
-        let listed = fs::read_to_string(self.suite.source().join("alone.txt")).unwrap_or_default();
-        let mut modules = listed.lines();
-        modules.any(|module| Some(module) == self.module.as_deref())
     }
 
     /// Runs pytest in new namespaces, with the directories from `prepare` at the start of `PATH`.
@@ -102,14 +97,26 @@ impl Suite {
     }
 
     pub fn jobs(&self) -> Result<Vec<Job>> {
-        let job = |module| Job {
+        let alone = self.modules_that_run_alone()?;
+        let job = |module: Option<String>| Job {
             suite: self.clone(),
+            runs_alone: module.as_ref().is_some_and(|name| alone.contains(name)),
             module,
         };
         if !self.source().join("split.txt").exists() {
             return Ok(vec![job(None)]);
         }
         Ok(self.modules()?.into_iter().map(Some).map(job).collect())
+    }
+
+    fn modules_that_run_alone(&self) -> Result<Vec<String>> {
+        let list = self.source().join("alone.txt");
+        if !list.exists() {
+            return Ok(Vec::new());
+        }
+        let text =
+            fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
+        Ok(text.lines().map(str::to_owned).collect())
     }
 
     /// Installs what is missing, and returns the directories with the suite's programs.
