@@ -3,6 +3,7 @@
 import base64
 import itertools
 import os
+import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -110,7 +111,7 @@ class Fleet:
         eventually(lambda: all(node.api.get(path) for node in self.servers), "the token to spread")
 
     def _create_first_tokens(self) -> None:
-        wait_for_end_of_legacy_mode(self.servers)
+        _wait_for_end_of_legacy_mode(self.servers)
         api = leader(self.servers).api
         policy = {"Name": "dns", "Rules": DNS_RULES}
         eventually(lambda: api.put("/v1/acl/policy", policy), "access control to start")
@@ -201,7 +202,33 @@ def leader(servers: Sequence[Node]) -> Node:
     return eventually(find, f"a leader among {servers}")[0]
 
 
-def wait_for_end_of_legacy_mode(servers: Sequence[Node]) -> None:
+def wait_for_write(node: Node) -> int:
+    """Waits until the agent accepts a write, and returns the index of that write."""
+    eventually(lambda: node.api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
+    return int(node.api.get("/v1/kv/healthy")[0]["ModifyIndex"])
+
+
+def wait_until_healthy(servers: Sequence[Node], index_min: int = 0) -> None:
+    """Waits until autopilot reports that these servers are healthy and have reached `index_min`."""
+    full_tolerance = (len(servers) - 1) // 2
+
+    def is_healthy() -> bool:
+        health = leader(servers).api.get("/v1/operator/autopilot/health")
+        is_current = all(server["LastIndex"] >= index_min for server in health["Servers"])
+        return is_current and health["FailureTolerance"] == full_tolerance
+
+    eventually(is_healthy, f"{servers} to be healthy")
+
+
+def wait_until_ready_to_move(servers: Sequence[Node]) -> None:
+    """Waits until these servers are in a state from which a migration can start."""
+    # Autopilot's report may be seconds old. One that includes this write is current.
+    index = wait_for_write(leader(servers))
+    wait_until_healthy(servers, index_min=index)
+    _wait_for_end_of_legacy_mode(servers)
+
+
+def _wait_for_end_of_legacy_mode(servers: Sequence[Node]) -> None:
     """Waits until these servers answer requests about tokens.
 
     Consul 1.8 starts in its legacy ACL mode, in which such requests get 500. A server learns by

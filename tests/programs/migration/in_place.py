@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from fleet import Fleet, leader, wait_for_end_of_legacy_mode
+from fleet import Fleet, wait_for_write, wait_until_ready_to_move
 from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Process, eventually, free_port, tribune_binary
@@ -88,18 +88,10 @@ class InPlace:
             assert process is not None
             server.program, server.process = program, process
         for server in self.fleet.servers:
-            self._wait_for_write(server)
+            wait_for_write(server)
 
     def wait_until_healthy(self) -> None:
-        # Autopilot's report may be seconds old. One that includes this write is current.
-        index = self._wait_for_write(self.fleet.servers[0])
-
-        def is_healthy() -> bool:
-            health = leader(self.fleet.servers).api.get("/v1/operator/autopilot/health")
-            return all(server["LastIndex"] >= index for server in health["Servers"])
-
-        eventually(is_healthy, "the servers to be healthy")
-        wait_for_end_of_legacy_mode(self.fleet.servers)
+        wait_until_ready_to_move(self.fleet.servers)
 
     def finish(self, script: str, expected_status: int = 0) -> str:
         """Runs commands of the guide, and returns their output."""
@@ -189,10 +181,6 @@ class InPlace:
                 unit.is_enabled = False
                 if unit.process is not None:
                     unit.process.kill()
-
-    def _wait_for_write(self, node: Node) -> int:
-        eventually(lambda: node.api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
-        return int(node.api.get("/v1/kv/healthy")[0]["ModifyIndex"])
 
     def _install_programs(self) -> None:
         sandbox = self.fleet.sandbox

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from fleet import Fleet, leader, wait_for_end_of_legacy_mode
+from fleet import Fleet, wait_until_healthy, wait_until_ready_to_move
 from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Process, eventually, free_port, tribune_binary
@@ -46,7 +46,7 @@ class Migration:
             server.start()
         api = self.tribune_servers[0].api
         eventually(lambda: len(api.get("/v1/status/peers")) == 3, "Tribune's servers to vote")
-        _wait_until_healthy(self.tribune_servers, index_min=0)
+        wait_until_healthy(self.tribune_servers)
 
     def move(self, flags: str = "") -> str:
         output = self.finish(f"{PAGE.block('run').rstrip()} {flags}")
@@ -90,11 +90,7 @@ class Migration:
         return {agent["Name"] for agent in status["ConsulClients"]}
 
     def wait_for_consul(self) -> None:
-        # Autopilot's report may be seconds old. One that includes this write is current.
-        api = leader(self.consul_servers).api
-        eventually(lambda: api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
-        _wait_until_healthy(self.consul_servers, api.get("/v1/kv/healthy")[0]["ModifyIndex"])
-        wait_for_end_of_legacy_mode(self.consul_servers)
+        wait_until_ready_to_move(self.consul_servers)
 
     def finish(self, script: str) -> str:
         """Runs commands of the guide, which must succeed, and returns their output."""
@@ -168,15 +164,6 @@ class Migration:
         server = self._sandbox.enter_context(_ServiceManager(port, self.consul_servers))
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         self._sandbox.callback(server.shutdown)
-
-
-def _wait_until_healthy(servers: list[Node], index_min: int) -> None:
-    def is_healthy() -> bool:
-        health = leader(servers).api.get("/v1/operator/autopilot/health")
-        is_current = all(server["LastIndex"] >= index_min for server in health["Servers"])
-        return is_current and health["FailureTolerance"] == 1
-
-    eventually(is_healthy, f"{servers} to be healthy")
 
 
 class _ServiceManager(socketserver.TCPServer):
