@@ -12,13 +12,14 @@ use crate::shell::Shell;
 /// The file in a data directory in which Consul saves the members of its gossip pool.
 pub(crate) const MEMBERS_FILE: &str = "serf/local.snapshot";
 
-/// Marks `servers` as not alive in the gossip members that one Consul server has saved, so that it
-/// rejoins through a client agent when it starts. Call this only if there are client agents.
+/// Marks the other `servers` as not alive in the gossip members that one Consul server has saved,
+/// so that it rejoins through a client agent. Call this only if there are client agents.
 ///
 /// A failure is ignored, because an undo must also work on a full disk.
 pub(crate) async fn through_clients(shell: &Shell, dir: &ServerDir, servers: &[&str]) {
     let mut lines = String::new();
-    for name in servers {
+    // Keep the server's own entry, or a later move would warn that the server has been renamed.
+    for name in servers.iter().filter(|name| **name != shell.server) {
         let _ = writeln!(lines, "not-alive: {name}");
     }
     let file = format!("{}/{MEMBERS_FILE}", dir.path);
