@@ -23,6 +23,9 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a snapshot download may deliver no data. The limit is generous, because Consul writes
 /// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
+/// How long to wait for a follower to apply a committed entry. It usually takes about 100 ms.
+const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
+const APPLY_PAUSE: Duration = Duration::from_millis(20);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const LEGACY_MODE_WAIT_MAX: Duration = Duration::from_secs(30);
 const LEGACY_MODE_PAUSE: Duration = Duration::from_millis(250);
@@ -274,13 +277,28 @@ pub(crate) async fn append_entry(client: &Client) -> Result<(), Failure> {
     answer.map(drop).map_err(failed("Cannot write to Consul"))
 }
 
-/// Appends an entry, because Consul refuses to take a snapshot while the last entry is a change of
-/// its Raft membership.
+/// Appends an entry, and waits until the server's applied index has advanced. Consul refuses to
+/// take a snapshot while the last entry that it has applied is a change of its Raft membership.
 ///
-/// An error is ignored. If Consul has a real problem, the caller's request for the snapshot fails
-/// too, and reports that problem.
-pub(crate) async fn allow_snapshot(client: &Client) {
-    let _ = append_entry(client).await;
+/// An error is ignored, because the snapshot is usually possible anyway. If it is not, the caller's
+/// request for it reports the reason.
+pub(crate) async fn allow_snapshot(server: &Client) {
+    let before = applied_index(server).await;
+    if append_entry(server).await.is_err() || before.is_none() {
+        return;
+    }
+    let progress = async {
+        while applied_index(server).await == before {
+            sleep(APPLY_PAUSE).await;
+        }
+    };
+    let _ = timeout(APPLY_TIME_MAX, progress).await;
+}
+
+/// Returns the index of the last log entry that a server has applied, if the server tells it.
+async fn applied_index(server: &Client) -> Option<u64> {
+    let info: AgentInfo = get(server, "/v1/agent/self").await.ok()?;
+    info.stats.raft.get("applied_index")?.parse().ok()
 }
 
 /// Returns the number of items in the JSON list at `path`.
@@ -361,14 +379,21 @@ async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<
     }
 }
 
-/// Downloads a snapshot. With `is_stale`, the server uses its own state, even without a leader.
-pub(crate) async fn snapshot(client: &Client, is_stale: bool) -> Result<Bytes, Failure> {
+/// Downloads a snapshot of a Consul server's own state. This also works without a leader.
+///
+/// Never ask Consul for its leader's state instead. A snapshot that one server passes on from
+/// another is sometimes cut short, although the response has the status 200.
+pub(crate) async fn own_snapshot(server: &Client) -> Result<Bytes, Failure> {
+    download_snapshot(server, &[("stale", "")]).await
+}
+
+/// Downloads a snapshot with the query parameters `params`. For Consul, use [`own_snapshot`].
+pub(crate) async fn download_snapshot(
+    client: &Client,
+    params: &[(&'static str, &str)],
+) -> Result<Bytes, Failure> {
     let error_context = || format!("Cannot save a snapshot from {}", address(client));
-    let mut params = Vec::new();
-    if is_stale {
-        params.push(("stale", ""));
-    }
-    let mut download = raw::stream(client, "/v1/snapshot", &params)
+    let mut download = raw::stream(client, "/v1/snapshot", params)
         .await
         .map_err(failed(error_context()))?;
     let mut archive = Vec::new();
@@ -422,14 +447,10 @@ mod tests {
         assert_eq!(gossip_keys(&consul).await.ok().unwrap(), ["b", "a"]);
     }
 
-    #[tokio::test]
-    async fn a_request_waits_until_consul_has_left_its_legacy_mode() {
+    /// Starts an agent that sends these statuses and bodies in turn, whatever the requests are.
+    fn answering_in_turn(answers: Vec<(u16, &'static str)>) -> Client {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let consul = client(listener.local_addr().unwrap());
-        let answers = [
-            (500, "The ACL system is currently in legacy mode."),
-            (200, "true"),
-        ];
         std::thread::spawn(move || {
             for (status, body) in answers {
                 let (mut stream, _) = listener.accept().unwrap();
@@ -439,6 +460,33 @@ mod tests {
                 write!(stream, "{head}\r\n\r\n{body}").unwrap();
             }
         });
+        consul
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_is_not_passed_on_from_the_leader() {
+        let answers = json!({ "/v1/snapshot": "the leader's", "/v1/snapshot?stale=": "its own" });
+        let archive = own_snapshot(&client(agent(answers))).await.ok().unwrap();
+        assert_eq!(archive, r#""its own""#);
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_waits_until_a_follower_has_applied_the_appended_entry() {
+        let behind = (200, r#"{"Stats": {"raft": {"applied_index": "7"}}}"#);
+        let current = (200, r#"{"Stats": {"raft": {"applied_index": "8"}}}"#);
+        let appended = (200, "false");
+        let archive = (200, "archive");
+        let follower = answering_in_turn(vec![behind, appended, behind, current, archive]);
+        allow_snapshot(&follower).await;
+        assert_eq!(own_snapshot(&follower).await.ok().unwrap(), "archive");
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_until_consul_has_left_its_legacy_mode() {
+        let consul = answering_in_turn(vec![
+            (500, "The ACL system is currently in legacy mode."),
+            (200, "true"),
+        ]);
         assert!(get::<bool>(&consul, "/v1/acl/token/self").await.unwrap());
     }
 

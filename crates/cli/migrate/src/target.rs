@@ -280,10 +280,10 @@ impl Tribune {
 
     /// Downloads a snapshot from the leader, so that it contains every acknowledged write.
     pub async fn snapshot(&self) -> Result<Bytes, Failure> {
-        let is_stale = false;
+        let no_params = [];
         let after_any_error = |_: &Failure| true;
         self.retry(after_any_error, async || {
-            consul::snapshot(&self.client, is_stale).await
+            consul::download_snapshot(&self.client, &no_params).await
         })
         .await
     }

@@ -110,16 +110,16 @@ async fn start_tribune(
     )))
 }
 
-/// Returns a snapshot from Consul's leader, and its index.
+/// Returns a recent snapshot from the Consul server at `api`, and its index. It may lack the latest
+/// writes. That is safe, because the recovery reads them from the log.
 ///
 /// Consul splits a value of about 512 KiB or more into several log entries, which its `peers.json`
 /// recovery cannot apply. So if a snapshot was taken between two such entries, this tries again.
 async fn fresh_snapshot(api: &Client) -> Result<(Bytes, u64), Failure> {
     let mut attempts = 1;
     loop {
-        consul::append_entry(api).await?;
-        let is_stale = false;
-        let archive = consul::snapshot(api, is_stale).await?;
+        consul::allow_snapshot(api).await;
+        let archive = consul::own_snapshot(api).await?;
         let contents = tribune_archive::read(&mut &archive[..], &mut |_| Ok(()))
             .map_err(failed("Tribune cannot read Consul's snapshot"))?;
         let chunks = contents.records.get("ChunkingState");

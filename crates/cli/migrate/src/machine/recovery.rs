@@ -25,7 +25,7 @@ const SPARE_COPIES: u32 = 3;
 /// The space that Tribune's log takes even without data.
 const EMPTY_SERVER_BYTES: usize = 16 << 20;
 
-/// Keeps a recent snapshot of the leader, so that [`recover`] applies only the entries after it.
+/// Keeps a recent snapshot of any server, so that [`recover`] applies only the entries after it.
 pub(super) fn keep_snapshot(dir: &Path, archive: &[u8]) -> io::Result<()> {
     let scratch = work_dir::scratch(dir)?;
     raft_files::unpack_snapshot(scratch.path(), archive)?;

@@ -60,9 +60,8 @@ pub(crate) async fn rehearse(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<Rehearsal, Failure> {
-    let is_stale = true;
     let mut began = Instant::now();
-    let archive = match consul::snapshot(source, is_stale).await {
+    let archive = match consul::own_snapshot(source).await {
         Ok(archive) => archive,
         // Consul refuses to take a snapshot while its last log entry is a Raft membership change.
         // Append a harmless entry and retry. This is done only after a failure, because `migrate
@@ -70,7 +69,7 @@ pub(crate) async fn rehearse(
         Err(_) => {
             consul::allow_snapshot(source).await;
             began = Instant::now();
-            consul::snapshot(source, is_stale).await?
+            consul::own_snapshot(source).await?
         }
     };
     let save_time = began.elapsed();

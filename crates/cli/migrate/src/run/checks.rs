@@ -82,9 +82,7 @@ impl Checks<'_> {
         found.extend(fences::findings(&fence_errors));
 
         consul::allow_snapshot(&leader.client).await;
-        // This snapshot only serves the rehearsal, so it need not have the latest writes.
-        let is_stale = true;
-        let archive = consul::snapshot(&leader.client, is_stale).await?;
+        let archive = consul::own_snapshot(&leader.client).await?;
         reserve::take(self.directory, &archive)?;
         found.extend(self.repeat_plan_checks(&survey, archive.clone()).await?);
 

@@ -240,10 +240,7 @@ impl<'a> Driver<'a> {
                 self.stop(console, &names)
             }
             Step::Save(saved) => {
-                // An earlier step has stopped Consul's followers. Without a quorum, the remaining
-                // server can answer only stale reads.
-                let is_stale = true;
-                let archive = consul::snapshot(self.leader_connection.client()?, is_stale).await?;
+                let archive = consul::own_snapshot(self.leader_connection.client()?).await?;
                 reserve::release(self.directory)?;
                 self.directory.write(SNAPSHOT, &archive)?;
                 self.set_saved(Some(saved))
