@@ -91,7 +91,8 @@ def test_a_switch_needs_no_order_and_a_renewal_outlasts_the_file(sandbox: Sandbo
     other = start(agent, pebble, SECOND, dns=[bind.block()])
     assert {host: int(other.wait_for_serial(host), 16) for host in expected} == expected
     assert (pebble.orders(), problems(agent), keys(agent, "/ledger")) == (2, [], [])
-    assert WILDCARD in agent.run("lb", "routes").stdout
+    routes = eventually(lambda: agent.run("lb", "routes"), "the first report of a balancer")
+    assert WILDCARD in routes.stdout
 
     # Each name of an imported certificate is renewed by itself.
     renewed_host, kept_host = DEEP_HOSTS
