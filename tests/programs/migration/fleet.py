@@ -204,12 +204,13 @@ def leader(servers: Sequence[Node]) -> Node:
 
 def wait_for_write(node: Node) -> int:
     """Waits until the agent accepts a write, and returns the index of that write."""
-    eventually(lambda: node.api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
+    value = str(time.time()).encode()
+    eventually(lambda: node.api.put("/v1/kv/healthy", value), f"a write through {node}")
     return int(node.api.get("/v1/kv/healthy")[0]["ModifyIndex"])
 
 
 def wait_until_healthy(servers: Sequence[Node], index_min: int = 0) -> None:
-    """Waits until autopilot reports that these servers are healthy and have reached `index_min`."""
+    """Waits until autopilot reports full failure tolerance, with all servers at `index_min`."""
     full_tolerance = (len(servers) - 1) // 2
 
     def is_healthy() -> bool:

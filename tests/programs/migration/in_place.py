@@ -69,7 +69,7 @@ class InPlace:
         return f"{PAGE.block(f'{action}-{size}').rstrip()} {flags}"
 
     def move(self, flags: str = "") -> str:
-        self.wait_until_healthy()
+        self.wait_for_consul()
         output = self.finish(self.command("run", flags))
         self.expect(Program.TRIBUNE)
         return output
@@ -90,7 +90,7 @@ class InPlace:
         for server in self.fleet.servers:
             wait_for_write(server)
 
-    def wait_until_healthy(self) -> None:
+    def wait_for_consul(self) -> None:
         wait_until_ready_to_move(self.fleet.servers)
 
     def finish(self, script: str, expected_status: int = 0) -> str:

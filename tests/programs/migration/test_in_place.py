@@ -43,7 +43,7 @@ def workload(running_workload: Workload, capsys: pytest.CaptureFixture[str]) -> 
 
 
 def test_the_plan_leaves_nothing_behind(operator: InPlace, workload: Workload) -> None:
-    operator.wait_until_healthy()
+    operator.wait_for_consul()
     before = [top_level(server) for server in operator.fleet.servers]
     with workload.during("the plan"):
         output = operator.finish(operator.command("plan"))

@@ -49,7 +49,7 @@ def writer(operator: InPlace) -> Iterator[Writer]:
 @pytest.fixture(autouse=True)
 def no_write_is_lost(operator: InPlace, writer: Writer) -> Iterator[None]:
     """Each test begins and ends with Consul."""
-    operator.wait_until_healthy()
+    operator.wait_for_consul()
     yield
     shutil.rmtree(operator.fleet.sandbox.directory / "tribune-migration")
     operator.expect(Program.CONSUL)
@@ -64,6 +64,10 @@ def no_write_is_lost(operator: InPlace, writer: Writer) -> Iterator[None]:
 def test_a_killed_move_can_be_undone(operator: InPlace, step: str) -> None:
     operator.kill_at(operator.command("run"), step)
     operator.finish(PAGE.block("undo"))
+    # Without its own entry, a server would be taken for a renamed one in the next move.
+    for server in operator.fleet.servers:
+        members = (server.data_dir / "serf/local.snapshot").read_text().splitlines()
+        assert f"not-alive: {server.name}" not in members
 
 
 @pytest.mark.parametrize(

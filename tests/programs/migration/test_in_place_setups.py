@@ -22,7 +22,7 @@ NOBODY = 65534
 def operator(sandbox: Sandbox) -> Iterator[InPlace]:
     with running_fleet(sandbox, Program.CONSUL, servers=1, clients=0) as fleet:
         operator = InPlace(fleet)
-        operator.wait_until_healthy()
+        operator.wait_for_consul()
         yield operator
 
 
@@ -49,7 +49,7 @@ def unprivileged_operator() -> Iterator[InPlace]:
         sandbox.callback(sandbox.run, "umount", "-l", server.data_dir)
         server.start()
         operator = InPlace(fleet)
-        operator.wait_until_healthy()
+        operator.wait_for_consul()
         yield operator
 
 

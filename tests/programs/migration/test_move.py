@@ -72,10 +72,10 @@ def test_agents_survive_the_loss_of_the_leader(fleet: Fleet, workload: Workload)
         lost.kill()
         leader(fleet.servers)
         for client in fleet.clients:
-            wait_for_write(client)
+            wait_until_connected(client)
     with workload.during("its return"):
         lost.start()
-        wait_for_write(lost)
+        wait_until_connected(lost)
 
 
 def test_the_way_back_loses_nothing(migration: Migration, workload: Workload) -> None:
@@ -119,7 +119,7 @@ def replace_agent(node: Node) -> None:
     node.program = Program.TRIBUNE
     node.start()
     node.wait_for_http()
-    wait_for_write(node)
+    wait_until_connected(node)
     assert identity(node) == before
 
     # The catalog gets this service only after the agent has compared all others with it.
@@ -142,10 +142,10 @@ def verify_data(fleet: Fleet, workload: Workload) -> None:
     expected = names(fleet.servers)
     for client in fleet.clients:
         client.process.wait_for(expected, client.offered_servers, f"the servers of {client}")
-        wait_for_write(client)
+        wait_until_connected(client)
 
 
-def wait_for_write(node: Node) -> None:
+def wait_until_connected(node: Node) -> None:
     eventually(lambda: node.api.put(f"/v1/kv/reached/{node.name}", b""), f"a write through {node}")
 
 

@@ -120,7 +120,7 @@ func (f *fleet) newSubscriber() func(push) {
 func (f *fleet) measure(subject string, subscribers, changes int, change func(number int)) {
 	var delays []time.Duration
 	for number := 1; number <= changes; number++ {
-		// Collecting this program's garbage takes over half a second, so keep it out of the timed part.
+		// Collect garbage now, so that no collection starts in the timed part.
 		runtime.GC()
 		// The pause lets the agent read the acknowledgements of the previous pushes.
 		time.Sleep(500 * time.Millisecond)
