@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from fleet import Fleet, new_gossip_key
+from fleet import Fleet, new_gossip_key, wait_until_registered
 from node import Node, Program
 
 from harness import eventually
@@ -104,6 +104,8 @@ def test_it_refuses_while_the_servers_are_consuls(consul_fleet: Fleet) -> None:
         node.kill()
         assert "the servers of this datacenter are Consul's" in _run_tribune(node).stderr
         node.start()
+        # Consul's agent opens its API before it knows a server, and refuses every token until then.
+        wait_until_registered(node)
         _wait_for_sync(node, server)
         assert server.api.get(f"/v1/session/info/{session}")
     server.kill()
